@@ -35,7 +35,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.name }} is still running, and blocks its next run."
-      # A record expires some time after its job stops running, which would resolve the alerts above.
+      # A store that loses a record would resolve the alerts above.
       - alert: LeaseholdJobMissing
         expr: >-
           (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds)
@@ -51,10 +51,11 @@ groups:
         expr: >-
           leasehold_store_answers == 0
           or leasehold_jobs_denied == 1
+          or (leasehold_jobs_omitted unless on () max_over_time(leasehold_job_period_seconds[1d]))
           or (up == 0 and on (job, instance)
           (max_over_time(leasehold_store_answers[1d]) or ALERTS{alertname="LeaseholdJobsUnmonitored"}))
           or on () absent(leasehold_store_answers)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "leasehold serve{{ with $labels.instance }} at {{ . }}{{ end }} is down or cannot read the job records."
+          summary: "leasehold serve{{ with $labels.instance }} at {{ . }}{{ end }} is down or sees no job records."

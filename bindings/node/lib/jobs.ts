@@ -11,7 +11,7 @@ export interface JobRun {
   fencingToken: number
   /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
-  /** Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded. */
+  /** Whether only its start is known, as for `--allow-overlap` in 0.1. It counts as succeeded. */
   detached: boolean
 }
 

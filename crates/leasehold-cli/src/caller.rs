@@ -1,6 +1,6 @@
-//! Who called this command, for locks that outlive it.
+//! Who called this command.
 
-use std::process;
+use std::{path::Path, process};
 
 use nix::unistd::{Pid, getppid};
 
@@ -34,6 +34,22 @@ impl Caller {
         let program = processes::name(Pid::from_raw(pid.cast_signed())).unwrap_or_default();
         Self { pid, program }
     }
+}
+
+/// `cron` if that is an ancestor of this process, or `sudo` if that is its parent. Both drop the
+/// shell's variables. A root shell below `sudo` has its own.
+pub(crate) fn cron_or_sudo() -> Option<&'static str> {
+    // Cron renames its children to upper case.
+    let program = |(_, arguments): &(u32, Vec<String>)| {
+        let name = arguments.first().and_then(|it| Path::new(it).file_name());
+        name.unwrap_or_default().to_string_lossy().to_lowercase()
+    };
+    let programs = Vec::from_iter(processes::ancestors().iter().map(program));
+    if programs.first().is_some_and(|it| it == "sudo") {
+        return Some("sudo");
+    }
+    let is_cron = |it: &String| matches!(&**it, "cron" | "crond" | "anacron" | "fcron");
+    programs.iter().any(is_cron).then_some("cron")
 }
 
 fn parent_pid() -> u32 {

@@ -67,7 +67,7 @@ pub(crate) struct Global {
     /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, s3://BUCKET/FOLDER, gs://…,
     /// az://…, redlock://HOST,HOST,HOST, etcd://HOST:PORT, zookeeper://HOST:PORT,
     /// kubernetes://[NAMESPACE]
-    /// [env: LEASEHOLD_URL] [default: file:]
+    /// [env: LEASEHOLD_URL] [default: file:, except for jobs and elections, and under cron or sudo]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
     /// Read the store's password from the first line of PATH, for each connection
@@ -323,7 +323,8 @@ pub(crate) struct Serve {
     /// Listen address; a non-loopback address requires --secret-file
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7420")]
     pub(crate) listen: SocketAddr,
-    /// File whose first line is the secret for remote access and force-release
+    /// File whose first line is a secret that every request but /healthz needs; it also allows
+    /// force-releases
     #[arg(long, value_name = "PATH")]
     pub(crate) secret_file: Option<PathBuf>,
     #[command(flatten)]

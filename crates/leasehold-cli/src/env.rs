@@ -13,6 +13,8 @@ use crate::{exit::Problem, time::Wall};
 
 /// Read: the store, where `--url` is not given.
 pub(crate) const URL: &str = "LEASEHOLD_URL";
+/// Set and read: the value of `--url`, when this program starts itself again.
+pub(crate) const URL_OPTION: &str = "LEASEHOLD_URL_OPTION";
 /// Read: the prefix of names in the store, where `--prefix` is not given.
 pub(crate) const PREFIX: &str = "LEASEHOLD_PREFIX";
 /// Read: what is added to the store's fencing tokens, after locks have moved from another store.
@@ -47,6 +49,8 @@ const WRAPPER: &str = "LEASEHOLD_CRONTAB_";
 const PATH: &str = "PATH";
 /// Read: the shell that runs the command line of `-c`.
 pub(crate) const SHELL: &str = "SHELL";
+/// Read from a crontab: the directory in which its commands start.
+pub(crate) const HOME: &str = "HOME";
 /// Read: no colours, when it is set to anything.
 const NO_COLOR: &str = "NO_COLOR";
 

@@ -49,10 +49,11 @@ fn main() -> ExitCode {
 
 fn run(arguments: &[OsString]) -> Exit {
     match cli::parse(arguments) {
-        Ok(cli) => {
+        Ok(mut cli) => {
+            let hidden = password::hide_url(&mut cli.global, arguments);
             let reporter = reporter(&cli.global);
             let scheme = cli.command.scheme();
-            let exit = match dispatch(cli, &reporter) {
+            let exit = match hidden.and_then(|()| dispatch(cli, &reporter)) {
                 Ok(exit) => exit,
                 Err(problem) => {
                     reporter.problem(&problem);

@@ -2,9 +2,13 @@
 
 use std::{fs::File, io::Read, path::Path};
 
-pub(crate) use self::runner::{ARGUMENT, Runner, serve};
+pub(crate) use self::{
+    argument::hide_url,
+    runner::{ARGUMENT, Runner, serve},
+};
 use crate::{exit::Problem, output::escape};
 
+mod argument;
 mod runner;
 
 const LONGEST: u64 = 64 * 1024;

@@ -27,10 +27,12 @@ pub(crate) enum State {
 impl State {
     pub(crate) fn of(holder: &Holder, job: Option<&JobRecord>) -> Self {
         let is_kept = holder.kind == HolderKind::Kept;
-        match (run_of(holder, job).map(|run| run.outcome), is_kept) {
-            (None | Some(JobOutcome::Started), true) => Self::Kept,
+        // An overlapping run goes on without the lock.
+        let run = run_of(holder, job).filter(|run| !run.overlaps);
+        match (run.map(|run| run.outcome), is_kept) {
+            (None, true) => Self::Kept,
             // A terminated command may take a while to exit.
-            (None | Some(JobOutcome::Terminated | JobOutcome::Started), false) => Self::Held,
+            (None | Some(JobOutcome::Terminated), false) => Self::Held,
             (Some(JobOutcome::Crashed), _) => Self::Crashed,
             (Some(JobOutcome::Running), false) => Self::Running,
             (Some(_), _) => Self::Finished,
@@ -97,6 +99,8 @@ pub(crate) fn summary(job: &JobRecord) -> String {
     }
     if job.is_overdue() {
         text = format!("overdue, last run {text}");
+    } else if job.command_conflict {
+        text = format!("another command has the same name, last run {text}");
     } else if let Some(miss) = job.last_miss.filter(|_| job.has_missed()) {
         text = format!("missed {}, last run {text}", miss.count);
     }
@@ -206,6 +210,9 @@ pub(crate) fn text(job: &JobRecord) -> String {
     text.extend(failure.map(|it| format!("  last failure: {}\n", describe(job, it))));
     text.extend(last_miss(job).map(|it| format!("  missed: {it}\n")));
     text.extend(last_skip(job).map(|it| format!("  skipped: {it}, while busy or paused\n")));
+    if job.command_conflict {
+        text += "  missed: another command has the same name, so each occurrence runs only one\n";
+    }
     text.extend(conflict(job).map(|it| format!("  also scheduled as: {it}\n")));
     let due = if job.is_overdue() {
         "overdue, was due"

@@ -9,6 +9,7 @@ use leasehold::{
 use serde_json::{Map, Value, json};
 
 use crate::{
+    caller,
     cli::{Global, Waiting},
     duration, env,
     exit::Problem,
@@ -46,12 +47,27 @@ impl Store {
     ///
     /// They cannot be used.
     pub(crate) fn find(global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
-        let named = named(global)?;
-        if global.url.as_deref().is_some_and(has_password) {
-            let warning = "the password in --url can be seen by all users of this machine; \
-                use LEASEHOLD_URL or --password-file";
-            reporter.say(Level::Warning, warning);
+        let store = Self::configure(global, reporter)?;
+        if store.by_default
+            && let Some(program) = caller::cron_or_sudo()
+        {
+            let reason = format!("{program} does not pass on your shell's {}", env::URL);
+            return Err(unnamed(&reason));
         }
+        Ok(store)
+    }
+
+    /// Checks the options and the environment, for a process whose children get their store elsewhere.
+    ///
+    /// # Errors
+    ///
+    /// They cannot be used.
+    pub(crate) fn check_options(global: &Global, reporter: &Reporter) -> Result<(), Problem> {
+        Self::configure(global, reporter).map(drop)
+    }
+
+    fn configure(global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
+        let named = named(global)?;
         let by_default = named.is_none();
         let url = named.unwrap_or_else(|| DEFAULT.into());
         check_url(&url)?;
@@ -231,6 +247,23 @@ pub(crate) fn named(global: &Global) -> Result<Option<String>, Problem> {
     }
 }
 
+/// Refuses the default store for `what`, a job or an election, which every host would run.
+///
+/// # Errors
+///
+/// No store is named, or the variable cannot be used.
+pub(crate) fn require_named(global: &Global, what: &str) -> Result<(), Problem> {
+    let refusal = || unnamed(&format!("{what} needs one that all its hosts share"));
+    named(global)?.map(drop).ok_or_else(refusal)
+}
+
+fn unnamed(reason: &str) -> Problem {
+    Problem::usage(format!("no store is given, and {reason}")).hint(
+        "give --url or set LEASEHOLD_URL, as in redis://locks.internal; for a single host, use \
+         --url file:",
+    )
+}
+
 /// `url` without passwords, and with the absolute path of a file store.
 pub(crate) fn address(url: &str) -> String {
     match file::Config::from_url(url) {
@@ -268,11 +301,6 @@ fn warn_if_odd(prefix: &str, reporter: &Reporter) {
         );
         reporter.say(Level::Warning, warning);
     }
-}
-
-fn has_password(url: &str) -> bool {
-    let shown = without_password(url);
-    shown.contains(":***") || shown.contains("=***")
 }
 
 /// For people: where it is, and under which prefix names are looked for.

@@ -172,13 +172,14 @@ impl Run {
         }
     }
 
-    /// What replaces the recorded start of a detached run. A success needs no request.
+    /// How a detached run has ended, once its caller is done with it.
     #[must_use]
-    pub fn detached_failure(self) -> Option<Outcome> {
-        match self.ending.filter(|_| self.is_detached())? {
-            JobEnding::Succeeded => None,
-            JobEnding::Failed(it) | JobEnding::NotStarted(it) => Some(Outcome::Failed(it)),
-            JobEnding::Terminated { .. } => Some(Outcome::Terminated(None)),
+    pub fn detached_outcome(self) -> Outcome {
+        match self.ending {
+            None => Outcome::Failed(None),
+            Some(JobEnding::Succeeded) => Outcome::Succeeded,
+            Some(JobEnding::Failed(it) | JobEnding::NotStarted(it)) => Outcome::Failed(it),
+            Some(JobEnding::Terminated { .. }) => Outcome::Terminated(None),
         }
     }
 }

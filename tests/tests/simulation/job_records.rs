@@ -195,17 +195,12 @@ async fn a_new_reader_sees_a_crash_within_a_ttl_and_the_recovery_from_a_partitio
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_run_stays_on_record_beyond_ten_periods() {
+async fn a_hung_run_stays_on_record_beyond_a_year() {
     let fleet = Fleet::new();
-    let _guard = fleet
-        .job(MINUTE * 2)
-        .0
-        .call()
-        .await
-        .unwrap()
-        .into_run()
-        .unwrap();
-    sleep(MINUTE * 45).await;
+    let lock = fleet.client().lock("job").with_ttl(HOUR * 24);
+    let job = lock.once_per(HOUR * 24 * 7).with_record(true);
+    let _run = job.call().await.unwrap();
+    sleep(HOUR * 24 * 400).await;
     assert_eq!(fleet.outcome().await, JobOutcome::Running);
     assert!(fleet.record().await.is_overdue());
     assert_eq!(fleet.entries().await, 2);
@@ -228,9 +223,9 @@ async fn repeated_crashes_keep_the_last_success_and_few_entries_until_all_expire
         assert!(fleet.entries().await <= 4);
         link.block(Some(""));
     }
-    sleep(period * 9).await;
+    sleep(HOUR * 24 * 365).await;
     assert_eq!(fleet.outcome().await, JobOutcome::Crashed);
-    sleep(period).await;
+    sleep(HOUR * 24).await;
     assert_eq!(fleet.client().job("job").await.unwrap(), None);
 }
 

@@ -22,7 +22,7 @@ class JobRun:
     manual: bool
     """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
     detached: bool
-    """Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded."""
+    """Whether only its start is known, as for `--allow-overlap` in 0.1. It counts as succeeded."""
 
 
 @dataclass(frozen=True)

@@ -14,9 +14,10 @@ pub(crate) struct Crontab {
 }
 
 const AFTER_HELP: &str = "\
-Example, a crontab with a store, a time zone and one job:
+Example, a crontab with a store, a time zone, a directory and one job:
   LEASEHOLD_URL=redis://locks.internal
   CRON_TZ=Europe/Berlin
+  HOME=/home/app
   # leasehold: backup --max-hold 2h
   30 2 * * *  pg_dump --format=custom --file=/shared/app.dump app
 
@@ -37,15 +38,15 @@ Failures:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CrontabAction {
-    /// Print a crontab with a name for each job and a time zone
+    /// Print a crontab with a name for each job, a time zone and HOME
     ///
     /// All else stays as it is. Notes on stderr say what needs a decision.
     ///
-    /// Exit status: 0, 1 if a line is invalid, 2 error.
+    /// Exit status: 0, 1 if a line must be corrected, 2 error.
     Import(CrontabImport),
     /// Report invalid and doubtful lines, and print each job's next run; needs no store
     ///
-    /// Exit status: 0, 1 if a line is invalid, 2 error.
+    /// Exit status: 0, 1 if a line must be corrected, 2 error.
     Check {
         /// The crontab, or - for stdin
         file: PathBuf,
@@ -79,7 +80,8 @@ pub(crate) struct CrontabImport {
     /// The crontab, or - for stdin
     #[arg(default_value = "-")]
     pub(crate) file: PathBuf,
-    /// Begin each new name with APP and a dot, so that several crontabs can share a store
+    /// Required to add names: begin each with APP and a dot, so that several crontabs can share a
+    /// store; '' adds nothing
     #[arg(long, value_name = "APP", value_parser = namespace)]
     pub(crate) namespace: Option<String>,
     /// The time zone of its schedules, such as Europe/Berlin or UTC [default: this host's]
@@ -93,7 +95,10 @@ pub(crate) struct CrontabImport {
 /// It needs no quotes in a crontab, and leads to no name that Leasehold uses itself.
 fn namespace(text: &str) -> Result<String, String> {
     let is_plain = |it: char| it.is_alphanumeric() || "._-".contains(it);
-    if !text.starts_with(char::is_alphanumeric) || !text.chars().all(is_plain) || text.len() > 100 {
+    if text.starts_with(|it: char| !it.is_alphanumeric())
+        || !text.chars().all(is_plain)
+        || text.len() > 100
+    {
         Err("invalid namespace\nhint: give the application's name, in at most 100 letters, digits, dots, \
              hyphens and underscores"
             .into())

@@ -38,7 +38,7 @@ pub(crate) struct Schedule {
     #[arg(long, requires = "cron", conflicts_with = "once_per")]
     pub(crate) skip_if_busy: bool,
     /// With --cron: release the lock before the command starts, so that runs can overlap; each
-    /// occurrence still starts at most once, but a crash goes unnoticed
+    /// occurrence still starts at most once
     #[arg(long, requires = "cron")]
     #[arg(conflicts_with_all = ["once_per", "also", "retry_failed", "skip_if_busy", "on_lost"])]
     pub(crate) allow_overlap: bool,
@@ -118,8 +118,9 @@ fn parse_cron(
     deadline: Option<Duration>,
 ) -> Result<Cron, Problem> {
     let timezone = timezone.ok_or_else(|| {
-        Problem::usage("a cron schedule needs a time zone, so that all hosts agree on it")
-            .hint("add the zone of the crontab, such as --timezone Europe/Berlin or --timezone UTC")
+        Problem::usage("a cron schedule needs a time zone, so that all hosts agree on it").hint(
+            "add the zone of your hosts' cron, such as --timezone Europe/Berlin or --timezone UTC",
+        )
     })?;
     let cron = Cron::new(expression, timezone)?;
     Ok(deadline.into_iter().try_fold(cron, Cron::with_deadline)?)
@@ -142,12 +143,9 @@ pub(crate) struct Jobs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name_prefix", "forget"])]
     pub(crate) crontab: Option<PathBuf>,
     /// Exit with 1 if a job failed, was terminated, crashed, is overdue or has just missed an
-    /// occurrence, or if a named job has no record and is not paused
+    /// occurrence, if a named job has no record and is not paused, or if there is no job to check
     #[arg(long)]
     pub(crate) check: bool,
-    /// With --check: also exit with 1 if there is no record at all, as in the wrong store
-    #[arg(long, requires = "check")]
-    pub(crate) fail_if_empty: bool,
     #[command(flatten)]
     pub(crate) overdue: Overdue,
     /// Delete the records of the named jobs, after retiring them

@@ -201,8 +201,9 @@ Environment of the command:
   LEASEHOLD_OCCURRENCE: with --cron, the scheduled time in UTC
   LEASEHOLD_HELD: owners of the enclosing runs, to detect a self-deadlock
 
-Example, the same line in the crontabs of several hosts:
-  0 3 * * *  leasehold run nightly --cron '0 3 * * *' --timezone UTC --max-hold 6h -c 'backup'";
+Example, the same lines in the crontabs of several hosts in Berlin:
+  LEASEHOLD_URL=redis://locks.internal
+  0 3 * * *  leasehold run nightly --cron '0 3 * * *' --timezone Europe/Berlin -c 'backup'";
 
 #[derive(Args, Debug)]
 #[command(after_help = ELECT_AFTER_HELP, global_options_last())]

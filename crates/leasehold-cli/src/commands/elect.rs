@@ -11,6 +11,7 @@ use crate::{
     exit::{Exit, Problem},
     output::{Level, Reporter, word},
     signals::Signals,
+    store,
     time::CLOCK,
     wait::{self, Ended},
 };
@@ -40,6 +41,7 @@ pub(crate) async fn run(
         job: None,
     };
     command.check()?;
+    store::require_named(global, "an election")?;
     let mut ready = Ready::start(&args.holding.command())?;
     let client = Box::pin(command.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);

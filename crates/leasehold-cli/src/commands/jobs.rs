@@ -53,10 +53,8 @@ pub(crate) async fn run(
         .jobs
         .iter_mut()
         .for_each(|job| args.overdue.apply(job));
-    let lacks_records = args.fail_if_empty && found.jobs.is_empty();
-    let is_complete = found.missing.is_empty() && found.damaged.is_empty() && !lacks_records;
-    let has_errors = crontab.as_ref().is_some_and(|it| it.has_errors);
-    let is_healthy = is_complete && !has_errors && found.jobs.iter().all(JobRecord::is_healthy);
+    let is_sound = crontab.as_ref().is_none_or(|it| it.check(reporter));
+    let is_healthy = is_sound && found.is_healthy();
     if global.json {
         output::json(found.object(&store, is_healthy))?;
     } else {
@@ -162,6 +160,14 @@ impl Found {
             }
         }
         Ok(())
+    }
+
+    /// A check of no job at all fails, as in the wrong store.
+    fn is_healthy(&self) -> bool {
+        self.jobs.len() + self.paused.len() + self.pending.len() > 0
+            && self.missing.is_empty()
+            && self.damaged.is_empty()
+            && self.jobs.iter().all(JobRecord::is_healthy)
     }
 
     fn text(&self, store: &Store, is_verbose: bool) -> String {

@@ -2,9 +2,7 @@
 
 use std::time::SystemTime;
 
-use leasehold::{
-    Client, ErrorKind, Holder, HolderKind, JobOutcome, JobRecord, JobRun, PauseChange,
-};
+use leasehold::{Client, ErrorKind, Holder, HolderKind, JobRecord, JobRun, PauseChange};
 use serde_json::{Value, json};
 
 use super::{
@@ -272,10 +270,9 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The latest run with `--allow-overlap` that has reported no failure. It never reports its end.
+    /// The latest run with `--allow-overlap` that is not known to have ended.
     fn overlapping_run(&self) -> Option<&JobRun> {
-        let run = self.record.as_ref()?.last_success.as_ref();
-        run.filter(|it| it.outcome == JobOutcome::Started)
+        self.record.as_ref()?.overlapping_run.as_ref()
     }
 
     /// The line that says what the pause does not stop, if there may be anything.

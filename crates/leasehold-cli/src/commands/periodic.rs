@@ -1,10 +1,10 @@
 //! What `run --cron` and `run --once-per` add to a plain run.
 
-use std::{fs, io::Write, time::Duration};
+use std::time::Duration;
 
 use leasehold::{
     Client, Cron, Error, HolderKind, JobCall, JobEnding, JobSkip, Lock, OncePer, SkipReason,
-    StoreAccess, backend::file,
+    StoreAccess,
 };
 
 use super::{crontab::Notifier, show};
@@ -15,7 +15,7 @@ use crate::{
     exit::{Exit, Problem, Scheme},
     output::{Level, Reporter, escape, lock, word},
     records::{self, State},
-    store::{self, Store},
+    store::Store,
     time::{self, CLOCK, Instant},
 };
 
@@ -190,34 +190,6 @@ impl<'a> Job<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// Cron reads no shell profile, so a job easily lacks its URL. A file beside the default store
-    /// lists the jobs that were told, because a reboot empties the store itself.
-    pub(super) fn warn_of_local_store(&self, global: &Global) {
-        // A terminal has had the store's own note.
-        let is_heard = self.reporter.says(Level::Warning) && !self.reporter.is_watched();
-        if !is_heard || !matches!(store::named(global), Ok(None)) {
-            return;
-        }
-        let Ok(store) = file::Config::from_url(store::DEFAULT) else {
-            return;
-        };
-        let list = store.path().with_added_extension("jobs");
-        let told = fs::read_to_string(&list).unwrap_or_default();
-        if told.lines().any(|it| it == self.name) {
-            return;
-        }
-        let file = fs::File::options().create(true).append(true).open(list);
-        let _ = file.and_then(|mut it| it.write_all(format!("{}\n", self.name).as_bytes()));
-        let message = format!(
-            "the job {} uses this host's own store, so every other host will run it too",
-            word(self.name)
-        );
-        let hint = "set LEASEHOLD_URL in the crontab or the unit, which reads no shell profile; \
-                    file: confirms the local store";
-        self.reporter
-            .say_hinted(Level::Warning, &message, Some(hint));
     }
 
     /// How the run has ended. An error proves that its command never started.

@@ -12,6 +12,7 @@ use crate::{
     exit::{Exit, Problem, Scheme},
     output::Reporter,
     signals::Signals,
+    store,
     time::CLOCK,
     wait,
 };
@@ -47,6 +48,9 @@ pub(super) async fn run_work(
     };
     command.check()?;
     let job = command.job.as_ref();
+    if job.is_some() {
+        store::require_named(global, "a scheduled job")?;
+    }
     let skip = job.and_then(Job::past_deadline);
     let work = match remote {
         Some(remote) => Ok(Work::Remote(remote)),

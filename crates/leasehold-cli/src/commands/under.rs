@@ -157,7 +157,6 @@ impl LockedCommand<'_> {
         work: Work<'_>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
-        job.warn_of_local_store(self.global);
         if job.is_detached() {
             // The occurrence is used up, so a signal waits for the command.
             run.detach().await;

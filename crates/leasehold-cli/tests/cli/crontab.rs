@@ -16,10 +16,12 @@ mod crashes;
 mod edits;
 mod endings;
 mod failures;
+mod home;
 mod invisible;
 mod late;
 mod logins;
 mod manual;
+mod mistakes;
 mod namespaces;
 mod overlap;
 mod pauses;
@@ -30,9 +32,11 @@ mod startup;
 
 const FILE: &str = "app.cron";
 
-/// Writes the crontab of `store`, by renaming. It has the store's URL and a zone in two first lines.
+/// Writes the crontab of `store`, by renaming. Its first three lines are the store's URL, a zone and
+/// `HOME`.
 fn write(store: &Store, lines: &str) {
-    let text = format!("LEASEHOLD_URL={}\nCRON_TZ=UTC\n{lines}", store.url());
+    let (url, home) = (store.url(), store.path().display());
+    let text = format!("LEASEHOLD_URL={url}\nCRON_TZ=UTC\nHOME={home}\n{lines}");
     fs::write(store.path().join("new"), text).unwrap();
     fs::rename(store.path().join("new"), store.path().join(FILE)).unwrap();
 }
@@ -40,7 +44,7 @@ fn write(store: &Store, lines: &str) {
 /// `leasehold ARGUMENTS app.cron` in the store's directory, without the store in its environment.
 fn command(store: &Store, arguments: &str) -> Command {
     let mut command = bare();
-    command.current_dir(store.path());
+    command.current_dir(store.path()).env("HOME", store.path());
     command.args(arguments.split(' ')).arg(FILE);
     command
 }
@@ -76,16 +80,23 @@ fn minutes_ago(minutes: u64) -> String {
 
 fn import(store: &Store, text: &str, options: &str) -> Said {
     fs::write(store.path().join(FILE), text).unwrap();
-    ask(store, &format!("crontab import --timezone UTC{options}"))
+    let namespace = match options.contains("--namespace") {
+        true => "",
+        false => " --namespace=",
+    };
+    ask(
+        store,
+        &format!("crontab import --timezone UTC{namespace}{options}"),
+    )
 }
 
 #[test]
 fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     let store = &Store::new();
-    let original = "MAILTO=ops\n\n# Nightly\n30 2\t* * *  cd /srv && ./backup.sh | gzip\n\
+    let original = "HOME=/\n\n# Nightly\n30 2\t* * *  cd /srv && ./backup.sh | gzip\n\
         @reboot /bin/warm\n0 * * * * flock -n /run/idx.lock ./index\n\
         5 * * * * flock /run/idx.lock ./index --all &";
-    let expected = "CRON_TZ=UTC\nMAILTO=ops\n\n# Nightly\n# leasehold: backup\n\
+    let expected = "CRON_TZ=UTC\nHOME=/\n\n# Nightly\n# leasehold: backup\n\
         30 2\t* * *  cd /srv && ./backup.sh | gzip\n# @reboot /bin/warm\n\
         # leasehold: index --also idx-lock\n0 * * * * flock -n /run/idx.lock ./index\n\
         # leasehold: index-2 --also idx-lock\n5 * * * * flock /run/idx.lock ./index --all &";
@@ -103,10 +114,7 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     assert_eq!(import(store, expected, "").stdout, expected);
 
     let said = ask(store, "crontab check");
-    assert!(
-        said.code() == 0 && said.stderr.contains(":2: MAILTO"),
-        "{said:?}"
-    );
+    assert_eq!(said.code(), 0, "{said:?}");
     assert!(
         said.stdout.contains("6     backup   30 2 * * * UTC"),
         "{said:?}"
@@ -130,10 +138,14 @@ fn a_system_crontab_becomes_one_file_per_user_which_nobody_else_runs() {
     let said = import(store, original, "");
     assert_eq!((said.code(), &*said.stdout), (2, ""));
     assert!(said.stderr.contains("nobody, root") && said.stderr.contains("--user"));
-    let expected = "CRON_TZ=UTC\r\nLEASEHOLD_USER=nobody\r\n# @daily root /bin/a\r\n\
-                    # leasehold: b\r\n@daily\t/bin/b x\r\n";
+    let home = nix::unistd::User::from_name("nobody").unwrap().unwrap().dir;
+    let expected = &format!(
+        "CRON_TZ=UTC\r\nLEASEHOLD_USER=nobody\r\nHOME={}\r\n# @daily root /bin/a\r\n\
+         # leasehold: b\r\n@daily\t/bin/b x\r\n",
+        home.display()
+    );
     for text in [original, expected] {
-        assert_eq!(import(store, text, " --user nobody").stdout, expected);
+        assert_eq!(import(store, text, " --user nobody").stdout, *expected);
     }
     write(store, expected);
     let said = ask(store, "crontab run --once");
@@ -220,7 +232,9 @@ fn the_check_of_jobs_covers_exactly_the_file_and_gives_a_new_job_until_its_deadl
             minutes_ago(10)
         )
     };
-    assert_eq!(check("", 20), json!([0, 0, [], []]));
+    for nothing in ["", "# leasehold: off --no-record\n* * * * * true\n"] {
+        assert_eq!(check(nothing, 20), json!([1, 0, [], []]));
+    }
     assert_eq!(check(kept, 20), json!([0, 1, [], []]));
     assert_eq!(check(&new("1h"), 20), json!([0, 1, ["new"], []]));
     assert_eq!(check(&new("5m"), 8), json!([0, 1, ["new"], []]));

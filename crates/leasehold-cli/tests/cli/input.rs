@@ -6,7 +6,7 @@ use std::{
 
 use leasehold_testkit::servers::refusing_address;
 
-use super::kit::{Said, Store, bare, finish, masked};
+use super::kit::{Said, Store, bare, finish};
 
 /// Checks the form: one line that says what is wrong, a blank one, a hint.
 fn refused(said: &Said, code: i32) -> (String, String) {
@@ -259,10 +259,6 @@ fn passwords_are_not_repeated() {
     ]);
     let said = finish(&mut command);
     assert!(!said.stderr.contains("s3cret"), "{said:?}");
-    assert!(
-        masked(&said.stderr, &store).starts_with("warning: the password in --url can be seen"),
-        "{said:?}"
-    );
     assert!(
         said.stderr.contains(&format!(
             "error: redis://user:***@{}/0: ",

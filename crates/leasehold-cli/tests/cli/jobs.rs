@@ -47,7 +47,7 @@ fn wait_for(store: &Store, outcome: &str) {
 #[test]
 fn a_failure_is_shown_and_checked_until_a_rerun_succeeds() {
     let store = &Store::new();
-    assert_eq!(ask(store, "jobs --check").code(), 0);
+    assert_eq!(ask(store, "jobs --check").code(), 1);
     assert_eq!(ask(store, "jobs --check job").code(), 1);
     let said = start(
         store,

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{platform::require_linux, servers::RedisServer};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
 
-use super::kit::{Running, Store, wait_until};
+use super::kit::{Running, Store, bare, finish, wait_until};
 
 /// A server, and the store of its user `locks`, whose password is in the file `password`.
 fn start() -> (RedisServer, Store) {
@@ -42,6 +42,42 @@ fn noted_process(store: &Store) -> Pid {
     };
     wait_until("the command has started", || read().is_some());
     Pid::from_raw(read().unwrap())
+}
+
+#[test]
+fn a_password_in_the_url_option_stays_neither_in_the_process_list_nor_in_the_environment() {
+    require_linux();
+    let (server, store) = start();
+    rotate(&server, &store, "s3cret");
+    let url = format!("redis://locks:s3cret@{}", server.address());
+    let option = format!("--url={url}");
+    for arguments in [&["--url", &url][..], &[&option]] {
+        let holder = run(&store, arguments, &format!("env; {}", store.script()));
+        store.wait_begun();
+        let read = |pid: Pid, file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
+        let shown = read(holder.pid(), "cmdline") + &read(holder.guard(), "cmdline");
+        assert!(
+            shown.contains("locks:***@") && !shown.contains("s3cret"),
+            "{shown}"
+        );
+        assert_eq!(read(holder.pid(), "comm"), "leasehold\n");
+        store.let_end();
+        let said = holder.end();
+        assert_eq!((said.code(), &*said.stderr), (0, ""));
+        assert!(!said.stdout.contains("s3cret"), "{said:?}");
+        store.begin_again();
+    }
+    let echoed = store.ask([&option, "run", "job", "--", "echo", &option]);
+    assert_eq!(echoed.stdout.trim(), option);
+    // This command starts itself once more, with the file's settings.
+    let crontab = store.path().join("app.cron");
+    fs::write(&crontab, "CRON_TZ=UTC\n# leasehold: a\n@yearly true\n").unwrap();
+    let said = finish(
+        bare()
+            .args([&option, "jobs", "--check", "--crontab"])
+            .arg(crontab),
+    );
+    assert_eq!(said.code(), 0, "{said:?}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Cron expressions, and the occurrences that they have in a time zone.
 
 use std::{
-    fmt,
+    fmt, fs,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -29,6 +29,9 @@ const EARLY: Duration = Duration::from_secs(10);
 
 /// A scheduler calls within the scheduled minute.
 const PUNCTUAL: Duration = Duration::from_secs(60);
+
+/// The rules of the host's own time zone.
+const LOCALTIME: &str = "/etc/localtime";
 
 /// Waiting ends this long before the deadline, so that the last attempt can still start the run.
 const LAST_ATTEMPT: Duration = Duration::from_secs(2);
@@ -84,7 +87,7 @@ pub struct Occurrence {
 pub enum StoreAccess {
     /// The call fails without the store, and may wait this long for it.
     Required(Duration),
-    /// The call is skipped in any case, but the store can reveal a mistake.
+    /// The call runs nothing, but the store can reveal a mistake, for which it fails.
     Optional,
     /// The call is skipped.
     Unneeded,
@@ -199,17 +202,23 @@ impl Cron {
         }
     }
 
-    /// The host's time zone, if a call at `time` is punctual there, and not in the schedule's.
+    /// The host's time zone, if a call at `time` is punctual there, and not in the schedule's. A
+    /// program's scheduler follows `TZ`, but cron ignores the `TZ` of a crontab.
     pub(super) fn host_zone_of_late_call(&self, time: SystemTime) -> Option<String> {
-        let host = Calendar {
-            zone: TimeZone::try_system().ok()?,
-            ..Calendar::clone(&self.calendar)
-        };
-        let at = host.until(time.checked_add(EARLY)?).ok()?;
-        let is_other = at != self.occurrence_of_call(time).ok()?.at;
-        (is_other && span(at, time) < PUNCTUAL).then(|| match host.zone.iana_name() {
-            Some(name) => name.into(),
-            None => host.local(time).strftime("%:z").to_string(),
+        let of_cron = fs::read(LOCALTIME).ok();
+        let of_cron = of_cron.and_then(|it| TimeZone::tzif(LOCALTIME, &it).ok());
+        let own = self.occurrence_of_call(time).ok()?.at;
+        let mut zones = TimeZone::try_system().into_iter().chain(of_cron);
+        zones.find_map(|zone| {
+            let host = Calendar {
+                zone,
+                ..Calendar::clone(&self.calendar)
+            };
+            let at = host.until(time.checked_add(EARLY)?).ok()?;
+            (at != own && span(at, time) < PUNCTUAL).then(|| match host.zone.iana_name() {
+                Some(name) if name != LOCALTIME => name.into(),
+                _ => host.local(time).strftime("%:z").to_string(),
+            })
         })
     }
 

@@ -77,12 +77,11 @@ impl JobGuard {
         &self.locks
     }
 
-    /// Records the run as [started](crate::JobOutcome::Started) and releases its locks, so that later
-    /// runs can overlap its work. Begin the work afterwards; it needs no store.
+    /// Releases the run's locks, so that later runs can overlap its work. Begin the work afterwards;
+    /// an outage does not affect it. A recorded run keeps sending heartbeats until it ends.
     ///
-    /// The occurrence or period is used up, even with retries, and a crash goes unnoticed. With
-    /// retries, an outage during this call can let another host start the job too, and an ending
-    /// of `NotStarted` frees nothing.
+    /// The occurrence or period is used up, even with retries. With retries, an outage during this
+    /// call can let another host start the job too, and an ending of `NotStarted` frees nothing.
     ///
     /// # Cancel safety
     ///
@@ -104,8 +103,8 @@ impl JobGuard {
     /// Sets the ending of a shared run, which [`MultiGuard::finish`] or a drop will release. The
     /// first ending other than `NotStarted` is recorded.
     ///
-    /// Only [`finish`](Self::finish) also stores the ending of a detached
-    /// run, and removes the minimum hold of work that never started. Start no work after setting
+    /// Only [`finish`](Self::finish) waits until the ending of a detached
+    /// run is stored, and removes the minimum hold of work that never started. Start no work after setting
     /// `NotStarted`: if the lock is then lost, another host can run the job too.
     pub fn set_ending(&self, ending: JobEnding) {
         self.state.report(&self.guard().caller, Event::End(ending));

@@ -125,7 +125,7 @@ impl OncePer {
     }
 
     /// With `true`, each run leaves a record for [`Client::jobs`](crate::Client::jobs) and
-    /// `leasehold jobs`. Default: `false`, because a record stays for at least ten periods.
+    /// `leasehold jobs`. Default: `false`, because a record stays for 366 days.
     ///
     /// The record is written beside the work, and never affects whether the job runs or what it
     /// returns. The release waits for it, at most for the call timeout. A recorded run ends when
@@ -136,7 +136,6 @@ impl OncePer {
     }
 
     /// Sets how late a run may start before the job's record [is overdue](crate::JobRecord::grace).
-    /// The record stays in the store for longer than that, up to 366 days.
     pub const fn with_overdue_after(mut self, allowance: Duration) -> Self {
         self.overdue_after = Some(allowance);
         self
@@ -179,8 +178,8 @@ impl OncePer {
         self
     }
 
-    /// Stores a 16-bit digest of `command` in the markers of a cron job. A call that is skipped
-    /// because another command has run under the same name then warns, at most once an hour.
+    /// Stores a 16-bit digest of `command` in the markers of a cron job. If two commands
+    /// keep skipping each other under one name for over an hour, their calls and the record fail.
     #[cfg(feature = "cron")]
     #[doc(hidden)]
     pub fn with_command(mut self, command: &str) -> Self {
@@ -226,7 +225,8 @@ impl OncePer {
     /// `Busy` if it cannot tell whether the holder has started the job, and while this client runs
     /// the job by hand.
     /// `Unsupported` on stores without a minimum hold. `Invalid` for an unaligned period over 366
-    /// days, and inside a `leasehold run` that holds the job's lock. Otherwise as
+    /// days, inside a `leasehold run` that holds the job's lock, and if the scheduler's time zone
+    /// keeps a cron job from running. Otherwise as
     /// [`Lock::try_acquire`](crate::Lock::try_acquire).
     ///
     /// # Cancel safety

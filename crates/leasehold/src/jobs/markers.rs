@@ -30,10 +30,6 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The label of an entry that is no marker: a call has warned of another command.
-const WARNED: &str = "run1,warned";
-const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-
 /// What a run says about its occurrence.
 #[derive(Clone, Debug)]
 pub(crate) struct Marker {
@@ -159,18 +155,6 @@ impl Markers {
         stored.map_err(|it| self.error(it))?;
         self.0.remove(replaced).await.map_err(|it| self.error(it))?;
         Ok(owner)
-    }
-
-    /// Whether no call has warned of another command in the last hour. If so, this one now has.
-    pub(crate) async fn claim_warning(&self) -> Result<bool, Failure> {
-        let is_claim = |it: &Holder| it.owner().is_some_and(|it| it.label() == WARNED);
-        let holders = self.0.read().await?.holders;
-        if holders.iter().any(|it| is_claim(it) && !it.seems_expired) {
-            return Ok(false);
-        }
-        let owner = self.0.owner(&Label::new(WARNED).unwrap_or_default());
-        self.0.store(&owner, WARNING_INTERVAL).await?;
-        Ok(true)
     }
 
     /// Prepares `marker` for the run under `caller`. From here on, a background task removes it

@@ -7,12 +7,15 @@
 //! | Who has its lock? | `holder` |
 //! | What does a busy lock mean for an occurrence? | `attempt` polls it, and `verdict` decides |
 //! | Has an occurrence started? | `markers` |
+//! | Is a call skipped by mistake? | `mistakes` |
 //! | Has an operator paused it? | `pausing` stores a `pause`, and `retention` keeps the record through it |
 //! | May a crontab's runner still start it? | `late` |
 //! | What does the caller get? | a `guard`, or the reason for a `skip` |
 //! | What does a run's ending mean? | the core's `run` decides; `state` and `channel` pass that on |
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
-//! | Was one missed, or does the name have two schedules? | `review` finds out, and adds `notes` |
+//! | And those that run without the lock? | `overlap` |
+//! | Which entries does a record keep? | `pruning` |
+//! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
 
 #[cfg(feature = "cron")]
@@ -48,16 +51,21 @@ mod late;
 mod manual;
 #[cfg(feature = "cron")]
 mod markers;
+#[cfg(feature = "cron")]
+mod mistakes;
 mod notes;
 #[cfg(feature = "cron")]
 mod occurrence;
+mod overlap;
 mod pause;
 #[cfg(feature = "cron")]
 mod pausing;
 mod period;
+mod pruning;
 mod query;
 mod record;
 mod recorder;
+#[cfg(feature = "cron")]
 mod retention;
 #[cfg(feature = "cron")]
 mod review;

@@ -1,6 +1,6 @@
-//! What a record's notes say: misses, skipped occurrences, pauses, other schedules, failures of
-//! overlapping runs, and descendants that keep a run alive. Notes are entries of their own, because
-//! a run's label has no room for them.
+//! What a record's notes say: misses, skipped occurrences, pauses, other schedules and commands,
+//! failures of overlapping runs, and descendants that keep a run alive. Notes are entries of their
+//! own, because a run's label has no room for them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,13 +9,16 @@ use leasehold_core::Owner;
 use super::{
     pause::JobPause,
     record::{CLOCK_TOLERANCE, Entries, JobOutcome, Stored},
-    wire::{Kind, Note},
+    wire::{Kind, Note, Plan},
 };
 
 /// How long a miss fails the check, so that a monitor which polls can see it.
 const MISS_ALERT: Duration = Duration::from_secs(15 * 60).saturating_add(CLOCK_TOLERANCE);
 
-/// How many other schedules a record keeps, for each kind of note.
+/// Two commands share a name for longer than this only by mistake, and not in a rollout.
+pub(super) const MAX_ROLLOUT: Duration = Duration::from_secs(3600);
+
+/// How many other schedules or commands a record keeps, for each kind of note.
 const MAX_SCHEDULES: usize = 3;
 
 /// Consecutive occurrences of a cron job that no host ran.
@@ -92,6 +95,19 @@ impl<'a> Entries<'a> {
         schedules
     }
 
+    /// The notes about two commands whose next call may still come, each with its `pair` and `first`.
+    pub(super) fn contests(&self, now: Duration) -> impl Iterator<Item = (&Plan, u32, Duration)> {
+        let current = self.notes.iter().filter(move |it| it.is_expected(now));
+        current.filter_map(|it| match it.entry.kind {
+            Kind::Note(Note::Contested { pair, first }) => Some((&it.entry.plan, pair, first)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn has_command_conflict(&self, now: Duration) -> bool {
+        (self.contests(now)).any(|(plan, _, first)| plan.due() > first + MAX_ROLLOUT)
+    }
+
     pub(super) fn noted(&self, note: Note) -> impl Iterator<Item = &Stored<'a>> {
         (self.notes.iter()).filter(move |it| it.entry.kind == Kind::Note(note))
     }
@@ -116,6 +132,13 @@ impl<'a> Entries<'a> {
                 // The margin is for a writer whose clock is ahead.
                 Kind::Note(Note::Paused { last, .. }) => {
                     now <= last + MISS_ALERT || run.is_some_and(|it| it.entry.plan.due() <= last)
+                }
+                Kind::Note(Note::Contested { pair, .. }) => {
+                    let pairs = Vec::from_iter(kept.iter().filter_map(|it| match it.entry.kind {
+                        Kind::Note(Note::Contested { pair, .. }) => Some(pair),
+                        _ => None,
+                    }));
+                    note.is_expected(now) && pairs.len() < MAX_SCHEDULES && !pairs.contains(&pair)
                 }
                 Kind::Note(Note::Failed) => {
                     note.is_recent(now) && newer.all(|it| it.end() < note.end())
@@ -161,11 +184,11 @@ impl Stored<'_> {
     }
 
     /// By the writer's clock, so that all hosts agree on the order of two notes.
-    fn end(&self) -> Duration {
+    pub(super) fn end(&self) -> Duration {
         self.entry.plan.start + self.entry.elapsed
     }
 
-    fn is_recent(&self, now: Duration) -> bool {
+    pub(super) fn is_recent(&self, now: Duration) -> bool {
         now <= self.start(now) + self.entry.elapsed + MISS_ALERT
     }
 

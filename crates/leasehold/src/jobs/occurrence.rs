@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
         let when = || format!("for {}", self.cron.local_time(occurrence.at));
         if occurrence.is_past_deadline(clock.wall()) {
             self.job.refuse_nested_call().await?;
-            self.check_zone(&occurrence).await;
+            self.check_zone(&occurrence).await?;
             return too_late();
         }
         let early = span(clock.wall(), occurrence.at);
@@ -118,7 +118,7 @@ impl<'a> Call<'a> {
             let error = match (attempt, obstacle) {
                 (Ok(Attempt::Started(run)), _) => return Ok(JobCall::Run(run)),
                 (Ok(Attempt::Skipped(markers, holder)), _) => {
-                    let skip = self.skip(occurrence, markers, holder).await;
+                    let skip = self.skip(occurrence, markers, holder).await?;
                     return Ok(JobCall::Skipped(skip));
                 }
                 (Ok(Attempt::Unconfirmed(error)), _) => return Err(error),
@@ -163,7 +163,7 @@ impl<'a> Call<'a> {
         occurrence: Occurrence,
         markers: Vec<Marker>,
         holder: Option<Holder>,
-    ) -> JobSkip {
+    ) -> Result<JobSkip> {
         let when = format!("for {}", self.cron.local_time(occurrence.at));
         let (pauses, runs): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|it| it.pause.is_some());
@@ -174,14 +174,15 @@ impl<'a> Call<'a> {
             && (pause.excuses(occurrence.at) || !self.is_used_up(&occurrence, &runs))
         {
             self.note_skip(occurrence).await;
-            return JobSkip::paused(&when, &pause.by, &self.cron.local_time(pause.until));
+            let until = self.cron.local_time(pause.until);
+            return Ok(JobSkip::paused(&when, &pause.by, &until));
         }
-        self.check_command(&occurrence, &runs).await;
-        self.report_skip(occurrence, runs).await;
-        match holder {
+        self.report_skip(occurrence, runs.clone()).await;
+        self.check_command(occurrence, runs).await?;
+        Ok(match holder {
             Some(holder) => JobSkip::taken(&when, holder),
             None => JobSkip::already_started(&when),
-        }
+        })
     }
 
     /// If `error` is a lease for which this job skips its call, whether the holder is known to live.
@@ -372,39 +373,6 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// Warns if the scheduler seems to use the host's time zone, and nobody has run `occurrence`.
-    async fn check_zone(&self, occurrence: &Occurrence) {
-        let now = self.job.terms.client.clock().wall();
-        if let Some(zone) = self.cron.host_zone_of_late_call(now)
-            && let Ok(markers) = self.read_markers().await
-            && markers.iter().all(|it| it.occurrence < occurrence.at)
-        {
-            let (name, own) = (self.job.terms.name(), self.cron.zone_name());
-            warnings::log_once(format!(
-                "the job {name:?} has not run: its schedule is in {own}, but this call came at the \
-                 scheduled time in the host's zone, {zone}, which is past the deadline; give the \
-                 job and its scheduler the same time zone, or call it every minute"
-            ));
-        }
-    }
-
-    /// Warns if only the markers of another crontab line's command have skipped this call.
-    async fn check_command(&self, occurrence: &Occurrence, markers: &[Marker]) {
-        let covering = markers.iter().filter(|it| it.occurrence >= occurrence.at);
-        let commands = Vec::from_iter(covering.filter_map(|it| it.command));
-        let is_foreign = |own| !commands.is_empty() && !commands.contains(&own);
-        if self.job.command.is_some_and(is_foreign)
-            && self.markers.claim_warning().await.unwrap_or(true)
-        {
-            let name = self.job.terms.name();
-            warnings::log_once(format!(
-                "the job {name:?} is skipped, because another command has run under its name: \
-                 unless you have just edited the line, two crontabs share the name; rename the \
-                 job in one, or import each with its own --namespace"
-            ));
-        }
-    }
-
     async fn report_skip(&self, occurrence: Occurrence, markers: Vec<Marker>) {
         let (client, name) = (&self.job.terms.client, self.job.terms.name());
         let record = client.record_writer(name).ok().filter(|_| self.job.record);
@@ -433,7 +401,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn review(&self, occurrence: Occurrence, markers: Vec<Marker>) -> Review {
+    pub(super) fn review(&self, occurrence: Occurrence, markers: Vec<Marker>) -> Review {
         Review {
             cron: self.cron.clone(),
             occurrence,
@@ -442,7 +410,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn plan(&self, occurrence: &Occurrence, manual: bool) -> Plan {
+    pub(super) fn plan(&self, occurrence: &Occurrence, manual: bool) -> Plan {
         // A late call is no miss, so the job is overdue only when no host can start it any more.
         let next = self.cron.next_after(occurrence.at).unwrap_or(*occurrence);
         let grace = span(next.at, next.deadline) + next.skew;

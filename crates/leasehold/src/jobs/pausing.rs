@@ -303,7 +303,6 @@ impl Snapshot {
             .await?;
         replaced.extend(entries.obsolete_notes(writer.now()));
         writer.remove(&replaced).await?;
-        // A run that ends after this read sees the note, and prolongs its own entry.
         let status = writer.read().await?;
         Entries::of(&status).prolong(writer).await
     }

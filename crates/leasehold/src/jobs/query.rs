@@ -16,7 +16,6 @@ use crate::{
         health::{Check, Finding},
     },
     client::Client,
-    driver::millis,
     error::{Error, ErrorKind, Result},
 };
 
@@ -77,8 +76,8 @@ impl JobListing {
 }
 
 impl Client {
-    /// The record of the periodic job `name`; `None` if it has expired, or no run was
-    /// [recorded](crate::OncePer::with_record).
+    /// The record of the periodic job `name`; `None` if no run was
+    /// [recorded](crate::OncePer::with_record) in the last 366 days.
     ///
     /// # Errors
     ///
@@ -177,7 +176,7 @@ impl Client {
         })
     }
 
-    /// Deletes the record of a retired job, which would otherwise be overdue until it expires.
+    /// Deletes the record of a retired job, which would otherwise be overdue for 366 days.
     /// Returns whether there was one. The job's lock and its pause are not affected.
     ///
     /// # Errors
@@ -211,22 +210,17 @@ impl Client {
             return Ok(());
         };
         let before = Entries::of(&before);
-        let mut entry = Entry {
+        let entry = Entry {
             status,
-            ..Entry::new(
+            ..Entry::of_run(
                 Kind::Unstarted,
                 before.token().unwrap_or(FencingToken::MIN),
                 plan,
             )
         };
-        // Without the hold, a reader on Redis could not tell the entry's age.
-        let needed = before.retention_for(&entry, writer.now());
-        entry.hold = (needed > entry.plan.retention())
-            .then(|| Duration::from_secs(millis(needed).div_ceil(1000)));
         let write = async {
             let owner = writer.owner(&entry.label());
-            let retention = entry.hold.unwrap_or(entry.plan.retention());
-            writer.store(&owner, retention).await?;
+            writer.store(&owner, entry.retention()).await?;
             let after = writer.read().await?;
             writer
                 .remove(&Entries::of(&after).obsolete(&entry, writer.now()))

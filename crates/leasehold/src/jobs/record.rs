@@ -33,15 +33,16 @@ pub struct JobRecord {
     pub cron: Option<String>,
     /// The latest run, which may still be running.
     pub last_run: JobRun,
-    /// The latest run that is over. A [started](JobOutcome::Started) run counts as over, but one
-    /// that has failed in the last 15 minutes takes its place.
+    /// The latest run that is over. An [overlapping](JobRun::overlaps) run that has failed or crashed
+    /// in the last 15 minutes takes its place.
     pub last_finished: Option<JobRun>,
-    /// The latest successful or [started](JobOutcome::Started) run, for at least ten periods after it.
+    /// The latest successful run.
     pub last_success: Option<JobRun>,
     /// The latest run that failed, was terminated or crashed, even if the job has recovered since.
-    /// It stays for about ten periods, and for at least a week if the job has a cron schedule. An
-    /// [unstarted](JobRun::unstarted) call does not count.
+    /// An [unstarted](JobRun::unstarted) call does not count.
     pub last_failure: Option<JobRun>,
+    /// The latest [overlapping](JobRun::overlaps) run that has reported no end. It may be running.
+    pub overlapping_run: Option<JobRun>,
     /// When the next run should start: at the next occurrence, or one period after the last run, or
     /// two for an unaligned job. A manual run does not shift an aligned schedule. Paused
     /// occurrences are not due.
@@ -64,6 +65,9 @@ pub struct JobRecord {
     /// Other cron schedules that are in use under this name, in the form of [`cron`](Self::cron):
     /// untrusted text. Runs are then lost or doubled.
     pub conflicting_schedules: Vec<String>,
+    /// Whether two crontab lines with different commands have shared this name for over an hour, so
+    /// that each occurrence runs only one of them.
+    pub command_conflict: bool,
     /// How late the job was at the end of its longest recent miss.
     recent_gap: Option<Duration>,
     /// An allowance that was set explicitly.
@@ -92,6 +96,8 @@ pub struct JobRun {
     pub fencing_token: FencingToken,
     /// Whether [`OncePer::call_now`](crate::OncePer::call_now) started it.
     pub manual: bool,
+    /// Whether it was [detached](crate::JobGuard::detach) from its lock, and has reported no failure.
+    pub overlaps: bool,
     /// Whether it was terminated by a force-release.
     pub force_released: bool,
     /// Whether the call failed before it got the lock, as for a missing command. The fencing token
@@ -115,8 +121,8 @@ pub enum JobOutcome {
     Terminated,
     /// Its heartbeats stopped without a result. The process may only be paused or partitioned.
     Crashed,
-    /// It runs without the lock, as with `leasehold run --allow-overlap`, and has reported no
-    /// failure. It may be running, have succeeded or have crashed.
+    /// It runs without the lock, and its host sends neither heartbeats nor a success, because it has
+    /// Leasehold 0.1. It has reported no failure, so it counts as a success.
     Started,
 }
 
@@ -143,10 +149,11 @@ impl JobRecord {
     }
 
     /// Whether a run has noticed [missed occurrences](Self::last_miss) in the last 15 minutes. A
-    /// gap within an explicit [allowance](crate::OncePer::with_overdue_after) does not count.
+    /// gap within an explicit [allowance](crate::OncePer::with_overdue_after) does not count. A
+    /// [conflict of commands](Self::command_conflict) does, because one of them misses each occurrence.
     #[must_use]
     pub fn has_missed(&self) -> bool {
-        self.recent_gap > self.tolerated_gap
+        self.recent_gap > self.tolerated_gap || self.command_conflict
     }
 
     /// Replaces the job's own allowance, for [`is_overdue`](Self::is_overdue) and
@@ -192,7 +199,7 @@ impl fmt::Display for JobOutcome {
 /// The entries of one record, the newest first.
 pub(super) struct Entries<'a> {
     name: &'a str,
-    all: Vec<Stored<'a>>,
+    pub(super) all: Vec<Stored<'a>>,
     pub(super) notes: Vec<Stored<'a>>,
 }
 
@@ -220,9 +227,16 @@ impl<'a> Entries<'a> {
         notes.sort_by_key(|it| Reverse((it.entry.token, it.entry.plan.start, &it.holder.value)));
         all.sort_by_key(|Stored { entry, .. }| {
             let is_unstarted = entry.kind == Kind::Unstarted;
-            let is_ended = matches!(entry.kind, Kind::Ended(_));
+            // An overlapping run may prove to be alive after another run has reported its crash.
+            let rank = match entry.kind {
+                Kind::Ended(JobOutcome::Started) => 1,
+                Kind::Ended(JobOutcome::Crashed) => 2,
+                Kind::Started if entry.overlaps => 3,
+                Kind::Ended(_) => 4,
+                _ => 0,
+            };
             let order = (entry.elapsed, entry.lag, entry.plan.start);
-            Reverse((entry.token, is_unstarted, is_ended, order))
+            Reverse((entry.token, is_unstarted, rank, order))
         });
         Self {
             name: &status.name,
@@ -248,7 +262,8 @@ impl<'a> Entries<'a> {
         let gap = self.recent_gap(now);
         let has_failed = |it: &&Stored<'_>| !it.entry.kind.is_success();
         let failure = finished.filter(has_failed);
-        let finished = failure.or(self.recent_failure(now)).or(finished);
+        let failure = failure.or(self.recent_failure(now));
+        let finished = failure.or(self.recent_crash(now)).or(finished);
         Some(JobRecord {
             name: self.job()?.into(),
             period,
@@ -257,6 +272,7 @@ impl<'a> Entries<'a> {
             last_finished: finished.map(|it| self.run(it, now)),
             last_success: success.map(|it| self.run(it, now)),
             last_failure: self.failures(now).next().map(|it| self.run(it, now)),
+            overlapping_run: self.overlapping_run(now).map(|it| self.run(it, now)),
             due_at: UNIX_EPOCH + due(last_call, last, now).max(self.postponed_to(last_call)),
             grace: last_call
                 .entry
@@ -269,6 +285,7 @@ impl<'a> Entries<'a> {
             pause: JobPause::current(self.pauses(), UNIX_EPOCH + now)
                 .filter(|_| plan.cron.is_some()),
             conflicting_schedules: self.conflicts(scheduled, now),
+            command_conflict: self.has_command_conflict(now),
             recent_gap: gap.map(|it| it.1),
             tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),
         })
@@ -286,20 +303,6 @@ impl<'a> Entries<'a> {
         stored.age()
     }
 
-    /// How long `entry` must stay, so that it outlasts a pause and every earlier success. A success
-    /// with a longer period or gap could otherwise hide it.
-    pub(super) fn retention_for(&self, entry: &Entry, now: Duration) -> Duration {
-        let is_hidden = |it: &&Stored<'_>| it.entry.kind.is_success() && !entry.kind.is_success();
-        let left = self
-            .all
-            .iter()
-            .filter(is_hidden)
-            .filter_map(|it| it.holder.remaining);
-        let least = entry.plan.retention();
-        let for_pause = self.hold_for_pause(&entry.plan, least, now);
-        left.chain(for_pause).fold(least, Duration::max)
-    }
-
     /// Those of all entries but the pauses, which a later record must show too.
     pub(super) fn owners(&self) -> Vec<&Owner> {
         self.all
@@ -307,43 +310,6 @@ impl<'a> Entries<'a> {
             .chain(&self.notes)
             .filter(|it| it.pause().is_none())
             .map(|it| &it.owner)
-            .collect()
-    }
-
-    /// The entries that no longer matter once `written` is stored. Later runs remove their own.
-    pub(super) fn obsolete(&self, written: &Entry, now: Duration) -> Vec<&Owner> {
-        let mut relevant = Vec::from_iter(self.relevant(now).into_iter().flatten());
-        // A run without a result may still report a success, so it replaces the previous failure
-        // only when a later run has ended.
-        let ended = self
-            .runs()
-            .find(|it| matches!(it.entry.kind, Kind::Ended(_)));
-        let is_settled =
-            |run: &&Stored<'_>| ended.is_some_and(|it| run.entry.token <= it.entry.token);
-        relevant.extend(self.failures(now).find(is_settled));
-        // A started run can still fail, and the success before it is then the latest.
-        if let Some(latest) = self.runs().next()
-            && latest.entry.kind == Kind::Ended(JobOutcome::Started)
-        {
-            let mut successes = self.runs().filter(|it| it.entry.kind.is_success());
-            relevant.extend(successes.find(|it| it.entry.token < latest.entry.token));
-        }
-        let is_obsolete = |it: &&Stored<'_>| {
-            let key = |it: &Entry| (it.token, it.elapsed, it.lag);
-            // A heartbeat is never copied, so it also belongs to the copies of its run's entry.
-            let is_alive = it.entry.kind == Kind::Heartbeat
-                && (it.entry.token, it.entry.elapsed) == (written.token, written.elapsed);
-            let is_older = key(&it.entry) < key(written) && !is_alive;
-            let is_over = it.entry.token == written.token && written.kind != Kind::Started;
-            // A call without the lock shares its token with a run that may still be alive.
-            let is_own = written.kind != Kind::Unstarted || it.entry.kind == Kind::Unstarted;
-            (is_older || is_over) && is_own && relevant.iter().all(|kept| kept.owner != it.owner)
-        };
-        self.all
-            .iter()
-            .filter(is_obsolete)
-            .map(|it| &it.owner)
-            .chain(self.obsolete_notes(now))
             .collect()
     }
 
@@ -360,7 +326,7 @@ impl<'a> Entries<'a> {
     }
 
     /// The runs that got the lock, and then failed, were terminated or crashed.
-    fn failures(&self, now: Duration) -> impl Iterator<Item = &Stored<'a>> {
+    pub(super) fn failures(&self, now: Duration) -> impl Iterator<Item = &Stored<'a>> {
         self.latest_entries().into_iter().filter(move |it| {
             let outcome = self.outcome(it, now);
             it.entry.kind != Kind::Unstarted
@@ -370,7 +336,7 @@ impl<'a> Entries<'a> {
     }
 
     /// The entry by which each run is judged.
-    fn latest_entries(&self) -> Vec<&Stored<'a>> {
+    pub(super) fn latest_entries(&self) -> Vec<&Stored<'a>> {
         let mut runs: Vec<_> = self.runs().collect();
         runs.dedup_by_key(|it| (it.entry.token, it.entry.kind == Kind::Unstarted));
         runs
@@ -396,13 +362,16 @@ impl<'a> Entries<'a> {
         let is_latest = self.runs().all(|it| it.entry.token <= token);
         let is_alive = |it: &Stored<'_>| {
             (it.entry.kind, it.entry.token) == (Kind::Heartbeat, token)
+                && it.entry.overlaps == run.entry.overlaps
                 && !has_expired(it.holder, run, now)
         };
         match run.entry.kind {
             Kind::Ended(outcome) => outcome,
             Kind::Note(Note::Failed) if run.entry.status.is_none() => JobOutcome::Terminated,
             Kind::Unstarted | Kind::Note(Note::Failed) => JobOutcome::Failed,
-            _ if is_latest && self.all.iter().any(is_alive) => JobOutcome::Running,
+            _ if (is_latest || run.entry.overlaps) && self.all.iter().any(is_alive) => {
+                JobOutcome::Running
+            }
             _ => JobOutcome::Crashed,
         }
     }
@@ -424,6 +393,7 @@ impl<'a> Entries<'a> {
             },
             fencing_token: entry.token,
             manual: entry.plan.manual,
+            overlaps: entry.overlaps || outcome == JobOutcome::Started,
             force_released: entry.revoked,
             unstarted: entry.kind == Kind::Unstarted,
             waiting_for: exited.and_then(|it| it.descendants.clone()),
@@ -437,7 +407,7 @@ impl Stored<'_> {
         let Self { entry, holder, .. } = self;
         // A stored copy without `hold` does not say how long it lasts.
         let is_known = entry.hold.is_some() || entry.lag.is_zero() || holder.held_for.is_some();
-        let hold = entry.hold.unwrap_or(entry.plan.retention());
+        let hold = entry.retention();
         let left = holder
             .remaining
             .filter(|_| is_known && holder.kind == HolderKind::Kept);

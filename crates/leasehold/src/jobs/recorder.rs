@@ -1,6 +1,7 @@
 //! The background task that records one run. Nothing that it does affects the job's lock.
 
 use std::{
+    future::pending,
     pin::pin,
     sync::{
         Arc, Mutex, PoisonError,
@@ -50,6 +51,14 @@ pub(super) struct Recorder {
     notes: OnceCell<Vec<(Owner, Duration)>>,
     /// The notes are stored.
     is_reviewed: AtomicBool,
+    /// The caller is done with the run. Only a detached run outlasts its lock.
+    pub(super) work_ended: CancellationToken,
+    /// A detached run's start is stored, and the record is pruned.
+    announced: CancellationToken,
+    /// The run's result is stored.
+    stored: CancellationToken,
+    /// A detached run sends no further request.
+    finished: CancellationToken,
 }
 
 impl Recorder {
@@ -57,23 +66,21 @@ impl Recorder {
     pub(super) fn new(guard: &Guard, plan: Plan) -> Option<Self> {
         let shared = &guard.caller.driver.shared;
         let name = wire::companion(wire::PREFIX, guard.name()).ok()?;
-        let writer = Writer::new(shared, name, guard.ttl());
-        let run = Entry::new(Kind::Started, guard.fencing_token(), plan);
-        Some(Self::of(writer, run, shared.clock.now()))
-    }
-
-    fn of(writer: Writer, run: Entry, began: Instant) -> Self {
-        Self {
-            writer,
-            run,
-            began,
+        Some(Self {
+            writer: Writer::new(shared, name, guard.ttl()),
+            run: Entry::of_run(Kind::Started, guard.fencing_token(), plan),
+            began: shared.clock.now(),
             heartbeat: Mutex::default(),
             exited: SetOnce::new(),
             #[cfg(feature = "cron")]
             review: None,
             notes: OnceCell::new(),
             is_reviewed: AtomicBool::new(false),
-        }
+            work_ended: CancellationToken::new(),
+            announced: CancellationToken::new(),
+            stored: CancellationToken::new(),
+            finished: CancellationToken::new(),
+        })
     }
 
     /// Also records the misses and other schedules since the previous run.
@@ -87,27 +94,18 @@ impl Recorder {
         let _ = self.exited.set((status, descendants.into()));
     }
 
-    /// Replaces the [start](JobOutcome::Started) of a detached run with its `failure`.
-    pub(super) async fn replace_start(&self, failure: Outcome) {
-        // The heartbeat and the review stay with the task that records the start.
-        let recorder = Self::of(self.writer.clone(), self.run.clone(), self.began);
-        let mut ended = with_outcome(self.entry(Kind::Started), failure);
-        // Of two results with one token, readers take the later.
-        ended.elapsed = ended.elapsed.max(Duration::from_millis(1));
-        let note = Entry {
-            kind: Kind::Note(Note::Failed),
-            ..ended.clone()
-        };
-        let (writer, is_stored) = (&recorder.writer, CancellationToken::new());
-        let write = async {
-            let (owner, retention) = (writer.owner(&note.label()), note.plan.retention());
-            writer.retry(|| writer.store(&owner, retention)).await?;
-            recorder.show_ended(&ended, &is_stored).await
-        };
-        let shared = &writer.shared;
+    pub(super) fn is_forked(&self) -> bool {
+        self.writer.shared.is_forked()
+    }
+
+    /// Ends a detached run, and waits a while for its `outcome` to be stored.
+    pub(super) async fn finish_detached(&self, outcome: Outcome) {
+        self.work_ended.cancel();
+        let shared = &self.writer.shared;
         let limit = shared.settings.call_timeout * 2;
-        if shared.clock.within(limit, write).await.is_none() && !is_stored.is_cancelled() {
-            recorder.warn_of_missing_result(&ended, "not show that");
+        let finished = shared.clock.within(limit, self.finished.cancelled()).await;
+        if finished.is_none() && !self.stored.is_cancelled() {
+            self.warn_of_missing_result(&with_outcome(self.run.clone(), outcome));
         }
     }
 
@@ -118,12 +116,13 @@ impl Recorder {
         observer: Observer,
         flush: Flush,
     ) {
+        let _finished = self.finished.clone().drop_guard();
         if !channel.reaches(Run::is_delivered, observer.ended()).await {
             return;
         }
         let running = async {
             loop {
-                self.show_running().await;
+                self.show_running(false).await;
             }
         };
         let loss = tokio::select! { biased;
@@ -132,6 +131,9 @@ impl Recorder {
         };
         // Read now, because the release may take a while.
         let (run, is_closing) = (channel.get(), observer.is_closing());
+        if run.is_detached() {
+            return self.record_detached(&channel, (observer, flush)).await;
+        }
         let entry = self.entry(Kind::Started);
         let shared = &self.writer.shared;
         let (clock, limit) = (&shared.clock, shared.settings.call_timeout);
@@ -141,21 +143,15 @@ impl Recorder {
             loss => loss,
         };
         let mut ended = with_outcome(entry, run.outcome(loss.is_some(), is_closing));
-        if run.is_detached() {
-            // Its work needs no lock, and begins only now.
-            ended.elapsed = Duration::ZERO;
-        } else {
-            ended.revoked = loss == Some(Loss::Revoked);
-        }
-        let is_stored = CancellationToken::new();
-        let mut write = pin!(self.show_ended(&ended, &is_stored));
+        ended.revoked = loss == Some(Loss::Revoked);
+        let mut write = pin!(self.show_ended(&ended));
         // A slow release must leave time for the write.
         let left = (until - clock.now()).max(limit / 2);
         let mut written = clock.within(left, &mut write).await;
-        if written.is_none() && !is_stored.is_cancelled() {
-            self.warn_of_missing_result(&ended, "show the run as crashed or missed");
+        if written.is_none() && !self.stored.is_cancelled() {
+            self.warn_of_missing_result(&ended);
             if let Some(retries) = channel.retries.get() {
-                written = self.keep_writing(retries, &mut write, &is_stored).await;
+                written = self.keep_writing(retries, &mut write).await;
             }
         }
         drop((observer, flush));
@@ -165,19 +161,69 @@ impl Recorder {
         }
     }
 
+    /// Records a run from the release of its lock, which `waiters` hold up, until its work ends.
+    async fn record_detached(&self, channel: &RunChannel, waiters: (Observer, Flush)) {
+        let (writer, clock) = (&self.writer, &self.writer.shared.clock);
+        let running = async {
+            loop {
+                self.show_running(true).await;
+            }
+        };
+        let release = async {
+            let limit = writer.shared.settings.call_timeout;
+            clock.within(limit, self.announced.cancelled()).await;
+            drop(waiters);
+            pending::<()>().await;
+        };
+        tokio::select! { biased;
+            () = self.work_ended.cancelled() => {}
+            (never, ()) = async { tokio::join!(biased; running, release) } => never,
+        }
+        let outcome = channel.get().detached_outcome();
+        let mut ended = with_outcome(self.entry(Kind::Started), outcome);
+        // Of two results with one token, readers take the later.
+        ended.elapsed = ended.elapsed.max(Duration::from_millis(1));
+        ended.overlaps = outcome == Outcome::Succeeded;
+        let write = async {
+            if !ended.overlaps {
+                // Later runs may have overtaken this one.
+                let note = Entry {
+                    kind: Kind::Note(Note::Failed),
+                    hold: None,
+                    ..ended.clone()
+                };
+                self.store(&note).await?;
+            } else if !self.announced.is_cancelled() {
+                self.store(&self.detached_start()).await?;
+            }
+            self.show_ended(&ended).await
+        };
+        let limit = ended.plan.period.max(writer.ttl.get());
+        clock.within(limit, write).await;
+    }
+
+    /// All that Leasehold 0.1 reads of a detached run that does not fail.
+    fn detached_start(&self) -> Entry {
+        let entry = with_outcome(self.entry(Kind::Started), Outcome::Started);
+        Entry {
+            elapsed: Duration::ZERO,
+            lag: entry.elapsed,
+            ..entry
+        }
+    }
+
     /// Waits for a `write` that is overdue. Its messages are warnings, like the one that they amend.
     async fn keep_writing<T>(
         &self,
         retries: &Retries,
         write: impl Future<Output = T> + Send,
-        is_stored: &CancellationToken,
     ) -> Option<T> {
         let (job, left) = (self.job(), (retries.until - retries.clock.now()).as_secs());
         if left > 0 && !retries.stop.is_cancelled() {
             tracing::warn!(target: "leasehold", "retrying the record of job {job:?} for up to {left}s");
         }
         let written = retries.allow(write).await;
-        if is_stored.is_cancelled() {
+        if self.stored.is_cancelled() {
             tracing::warn!(target: "leasehold", "the store is back, and has the result of job {job:?}");
         }
         written
@@ -188,24 +234,28 @@ impl Recorder {
     }
 
     /// Otherwise an operator would believe the record, and run a successful job again.
-    fn warn_of_missing_result(&self, ended: &Entry, effect: &str) {
+    fn warn_of_missing_result(&self, ended: &Entry) {
         let job = self.job();
         if let Kind::Ended(outcome) = ended.kind {
             tracing::warn!(
                 target: "leasehold",
                 "the run of job {job:?} {outcome}, but the store is unavailable: its record may \
-                 {effect}"
+                 show the run as crashed or missed"
             );
         }
     }
 
     /// Writes a heartbeat and a start entry, and renews the heartbeat. Returns when both must be
     /// written again.
-    async fn show_running(&self) {
-        let started = self.entry(Kind::Started);
+    async fn show_running(&self, overlaps: bool) {
+        let started = Entry {
+            overlaps,
+            ..self.entry(Kind::Started)
+        };
         let heartbeat = self.writer.owner(
             &Entry {
                 kind: Kind::Heartbeat,
+                hold: None,
                 ..started.clone()
             }
             .label(),
@@ -215,7 +265,7 @@ impl Recorder {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(heartbeat.clone());
         let (writer, clock) = (&self.writer, &self.writer.shared.clock);
-        let (retention, interval) = (started.plan.retention(), writer.ttl.get() / 3);
+        let (retention, interval) = (started.retention(), writer.ttl.get() / 3);
         let mut next = clock.now().after(interval);
         // The heartbeat comes first: a start entry without one is a crash.
         let Some(grant) = writer
@@ -223,6 +273,8 @@ impl Recorder {
             .await
             .flatten()
         else {
+            // The store refuses records, so no release need wait for this one.
+            overlaps.then(|| self.announced.cancel());
             return clock.sleep_until(next).await;
         };
         let announce = async {
@@ -234,7 +286,11 @@ impl Recorder {
             {
                 clock.sleep_until(clock.now().after(interval)).await;
             }
+            if overlaps {
+                self.store(&self.detached_start()).await;
+            }
             self.prune(&started).await;
+            overlaps.then(|| self.announced.cancel());
         };
         let renew = async {
             loop {
@@ -255,18 +311,20 @@ impl Recorder {
         (note.status, note.descendants) = (Some(status), Some(descendants));
         // The schedule would leave no room for the names.
         note.plan.cron = None;
-        let (writer, owner) = (&self.writer, self.writer.owner(&note.label()));
-        writer
-            .retry(|| writer.store(&owner, self.run.plan.retention()))
-            .await;
+        self.store(&note).await;
     }
 
-    async fn show_ended(&self, ended: &Entry, is_stored: &CancellationToken) -> Option<()> {
-        let (writer, owner) = (&self.writer, self.writer.owner(&ended.label()));
+    async fn store(&self, entry: &Entry) -> Option<()> {
+        let (writer, owner) = (&self.writer, self.writer.owner(&entry.label()));
         writer
-            .retry(|| writer.store(&owner, ended.plan.retention()))
-            .await?;
-        is_stored.cancel();
+            .retry(|| writer.store(&owner, entry.retention()))
+            .await
+    }
+
+    async fn show_ended(&self, ended: &Entry) -> Option<()> {
+        let writer = &self.writer;
+        self.store(ended).await?;
+        self.stored.cancel();
         let heartbeat = self
             .heartbeat
             .lock()
@@ -279,7 +337,7 @@ impl Recorder {
     }
 
     /// Removes the entries that `written` has made obsolete. First it stores another copy if the
-    /// write was delayed, or if a pause or an earlier success would outlast it.
+    /// write was delayed, and reports the crashes of earlier runs without the lock.
     async fn prune(&self, written: &Entry) -> Option<()> {
         let (writer, mut written) = (&self.writer, written.clone());
         let mut status = writer.retry(|| writer.read()).await?;
@@ -289,16 +347,21 @@ impl Recorder {
             .elapsed
             .saturating_sub(written.elapsed);
         let is_delayed = lag.saturating_sub(entries.age_of(&written).unwrap_or(lag)) > MAX_LAG;
-        let retention = entries.retention_for(&written, writer.now());
-        if is_delayed || retention > written.plan.retention() {
-            let retention = Duration::from_secs(millis(retention).div_ceil(1000));
-            (written.lag, written.hold) = (lag.max(Duration::from_millis(1)), Some(retention));
-            let copy = writer.owner(&written.label());
-            writer.retry(|| writer.store(&copy, retention)).await?;
+        if is_delayed {
+            written.lag = lag;
+            self.store(&written).await?;
         }
         // Before the previous run's entries are removed.
         let is_noted = self.review(&entries).await;
-        if is_noted || written.hold.is_some() {
+        let crashes = entries.crash_reports(&written, writer.now());
+        for (report, start) in &crashes {
+            let (owner, replaced) = (writer.owner_like(start, &report.label()), [*start]);
+            writer
+                .retry(|| writer.store(&owner, report.retention()))
+                .await?;
+            writer.retry(|| writer.remove(&replaced)).await?;
+        }
+        if is_noted || is_delayed || !crashes.is_empty() {
             status = writer.retry(|| writer.read()).await?;
         }
         let entries = Entries::of(&status);

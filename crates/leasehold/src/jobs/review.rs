@@ -1,5 +1,5 @@
 //! Compares a call of a cron job with the job's record, to find missed occurrences and other
-//! schedules under the same name. Nothing here decides who runs.
+//! schedules or commands under the same name. Nothing here decides who runs.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -129,6 +129,33 @@ impl Review {
         }
         is_conflict.then(warn);
         add(writer, [Entry::new(note, other.token, plan)]).await
+    }
+
+    /// Notes that only the markers of another command have skipped a call of `command` with `plan`.
+    /// Returns for how long the two have kept skipping each other.
+    pub(super) async fn note_other_command(
+        &self,
+        command: u16,
+        writer: &Writer,
+        plan: Plan,
+    ) -> Option<Duration> {
+        let covering = || (self.markers.iter()).filter(|it| it.occurrence >= self.occurrence.at);
+        if covering().any(|it| it.command == Some(command)) {
+            return None;
+        }
+        let (token, other) = covering()
+            .filter_map(|it| Some((it.token, it.command?)))
+            .max()?;
+        let pair = u32::from(command.min(other)) << 16 | u32::from(command.max(other));
+        let status = writer.read().await.inspect_err(|it| writer.log(it)).ok()?;
+        let entries = Entries::of(&status);
+        let earlier = entries.contests(plan.start).find(|it| it.1 == pair);
+        let (due, first) = (plan.due(), earlier.map_or(plan.due(), |it| it.2));
+        if earlier.is_none_or(|it| it.0.due() != due) {
+            let note = Entry::new(Kind::Note(Note::Contested { pair, first }), token, plan);
+            let _ = add(writer, [note]).await.inspect_err(|it| writer.log(it));
+        }
+        Some(due.saturating_sub(first))
     }
 
     /// The note about `previous`, if it had another schedule. One change is no conflict, but a

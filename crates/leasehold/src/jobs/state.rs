@@ -101,7 +101,7 @@ impl RunState {
         }
     }
 
-    /// Stores the ending of a detached run, whose tasks have ended with its lock.
+    /// Stores the ending of a detached run.
     #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
     pub(super) async fn finish_detached(&self, shared: &Shared) {
         let run = self.channel.get();
@@ -113,8 +113,8 @@ impl RunState {
             }
         };
         let record = async {
-            if let (Some(failure), Some(recorder)) = (run.detached_failure(), &self.recorder) {
-                recorder.replace_start(failure).await;
+            if let Some(recorder) = &self.recorder {
+                recorder.finish_detached(run.detached_outcome()).await;
             }
         };
         tokio::join!(biased; marker, record);
@@ -122,5 +122,14 @@ impl RunState {
 
     pub(crate) async fn flushed(&self) {
         self.channel.flushed().await;
+    }
+}
+
+impl Drop for RunState {
+    fn drop(&mut self) {
+        // In a forked child, the token's mutex may stay locked.
+        if let Some(recorder) = self.recorder.as_ref().filter(|it| !it.is_forked()) {
+            recorder.work_ended.cancel();
+        }
     }
 }

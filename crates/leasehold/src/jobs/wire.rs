@@ -21,7 +21,7 @@ pub(super) const MARKER_PREFIX: &str = "leasehold-run.";
 
 pub(super) const MARKER_VERSION: &str = "run1";
 
-/// Keeps the alert of a frequent cron job through a long weekend.
+/// Keeps the notes of a frequent cron job through a long weekend.
 pub(super) const MIN_CRON_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Larger times are clamped, so that sums of them fit every platform's `SystemTime`.
@@ -61,6 +61,9 @@ pub(super) enum Note {
     Displaced,
     /// The same, and both schedules are in use.
     Conflict,
+    /// Two commands, whose digests are in `pair`, have skipped each other at every occurrence since
+    /// the call whose plan was due at `first`.
+    Contested { pair: u32, first: Duration },
     /// The command has exited, and the run waits for its descendants.
     Exited,
     /// A run without the lock has failed, or was terminated if it has no status.
@@ -102,7 +105,9 @@ pub(super) struct Entry {
     pub(super) lag: Duration,
     pub(super) status: Option<i32>,
     pub(super) revoked: bool,
-    /// The minimum hold of a copy, which may exceed the plan's retention. In whole seconds.
+    /// It belongs to the heartbeat, the start or the result of a run without the lock.
+    pub(super) overlaps: bool,
+    /// The minimum hold in whole seconds, if it is not the plan's retention.
     pub(super) hold: Option<Duration>,
     /// What an [exited](Note::Exited) command has left running.
     pub(super) descendants: Option<String>,
@@ -172,7 +177,7 @@ impl Plan {
         self.start + self.period
     }
 
-    /// How long the store keeps an entry, at least.
+    /// How long the store keeps an entry that has no `hold`.
     pub(super) fn retention(&self) -> Duration {
         let least = self
             .cron
@@ -197,14 +202,32 @@ impl Entry {
             lag: Duration::ZERO,
             status: None,
             revoked: false,
+            overlaps: false,
             hold: None,
             descendants: None,
             user: None,
         }
     }
 
+    /// An entry of a run. It stays as long as possible, so that a job that stops running stays
+    /// overdue.
+    pub(super) fn of_run(kind: Kind, token: FencingToken, plan: Plan) -> Self {
+        Self {
+            hold: Some(Ttl::MAX_HOLD),
+            ..Self::new(kind, token, plan)
+        }
+    }
+
+    /// How long the store keeps it, at least.
+    pub(super) fn retention(&self) -> Duration {
+        self.hold.unwrap_or(self.plan.retention())
+    }
+
     pub(super) fn label(&self) -> Label {
         let kind = match self.kind {
+            Kind::Heartbeat if self.overlaps => "working",
+            Kind::Started if self.overlaps => "overlapping",
+            Kind::Ended(JobOutcome::Succeeded) if self.overlaps => "completed",
             Kind::Heartbeat => "alive",
             Kind::Started => "started",
             // The stored format has this as a success with the flag `detached`.
@@ -216,6 +239,7 @@ impl Entry {
             Kind::Note(Note::Paused { .. }) => "paused",
             Kind::Note(Note::Displaced) => "displaced",
             Kind::Note(Note::Conflict) => "conflict",
+            Kind::Note(Note::Contested { .. }) => "contested",
             Kind::Note(Note::Exited) => "exited",
             Kind::Note(Note::Failed) => "failure",
         };
@@ -235,6 +259,9 @@ impl Entry {
         }
         if let Kind::Note(Note::Paused { first, last }) = self.kind {
             text += &format!(",first={},last={}", time(first), time(last));
+        }
+        if let Kind::Note(Note::Contested { pair, first }) = self.kind {
+            text += &format!(",commands={pair:08x},first={}", time(first));
         }
         text.extend(self.user.as_ref().map(|user| format!(",user={user}")));
         text.extend(plan.unaligned.then_some(",unaligned"));
@@ -260,12 +287,13 @@ impl Entry {
         let number = |key: &str| value(key)?.parse::<u64>().ok();
         let time = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
         let kind = match fields[..] {
-            [VERSION, "alive", ..] => Kind::Heartbeat,
-            [VERSION, "started", ..] => Kind::Started,
+            [VERSION, "alive" | "working", ..] => Kind::Heartbeat,
+            [VERSION, "started" | "overlapping", ..] => Kind::Started,
             [VERSION, "succeeded", ..] if fields.contains(&"detached") => {
                 Kind::Ended(JobOutcome::Started)
             }
-            [VERSION, "succeeded", ..] => Kind::Ended(JobOutcome::Succeeded),
+            [VERSION, "succeeded" | "completed", ..] => Kind::Ended(JobOutcome::Succeeded),
+            [VERSION, "crashed", ..] => Kind::Ended(JobOutcome::Crashed),
             [VERSION, "failed", ..] => Kind::Ended(JobOutcome::Failed),
             [VERSION, "terminated", ..] => Kind::Ended(JobOutcome::Terminated),
             [VERSION, "unstarted", ..] => Kind::Unstarted,
@@ -281,6 +309,10 @@ impl Entry {
             }),
             [VERSION, "displaced", ..] => Kind::Note(Note::Displaced),
             [VERSION, "conflict", ..] => Kind::Note(Note::Conflict),
+            [VERSION, "contested", ..] => Kind::Note(Note::Contested {
+                pair: u32::from_str_radix(value("commands=")?, 16).ok()?,
+                first: time("first=")?,
+            }),
             [VERSION, "exited", ..] => Kind::Note(Note::Exited),
             [VERSION, "failure", ..] => Kind::Note(Note::Failed),
             _ => return None,
@@ -300,6 +332,10 @@ impl Entry {
             lag: time("lag=").unwrap_or_default(),
             status: value("status=").and_then(|it| it.parse().ok()),
             revoked: fields.contains(&"revoked"),
+            overlaps: matches!(
+                fields[1],
+                "working" | "overlapping" | "completed" | "crashed"
+            ),
             hold: number("hold=").map(|it| Duration::from_secs(it).min(Ttl::MAX_HOLD)),
             user: value("user=").map(String::from),
             descendants: value("for=").map(|it| it.replace(';', ",")),

@@ -47,7 +47,6 @@ impl Writer {
     }
 
     /// A new owner that carries `label`, with the host and the process of `original`.
-    #[cfg(feature = "cron")]
     pub(super) fn owner_like(&self, original: &Owner, label: &Label) -> Owner {
         let (random, client) = (self.shared.random.wide(), &self.shared.client);
         Owner::new(random, client, &original.host(), original.pid(), label)

@@ -131,38 +131,51 @@ async fn a_line_waits_through_an_outage_and_then_skips_at_the_first_renewal_unle
     }
 }
 
+impl Fleet {
+    /// Calls a line with each of `commands` in turn. Returns whether a call and the check failed.
+    async fn share_name(&self, at: Duration, schedule: &str, commands: &[&str]) -> [bool; 2] {
+        let mut has_failed = false;
+        for command in commands {
+            let line = job(&self.at(at).await, schedule).with_command(command);
+            has_failed |= line.run(async |_| Ok::<_, ()>(())).await.is_err();
+        }
+        [has_failed, !self.record().await.is_healthy()]
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_line_that_another_command_skips_warns_once_an_hour_and_fails_no_check() {
-    for (is_other, fleet) in both_ways() {
-        let mut warnings = Vec::new();
-        for minute in (0..140).step_by(5) {
-            let line = async |command| {
-                job(&fleet.at(MINUTE * minute).await, "*/5 * * * *").with_command(command)
-            };
-            assert!(call(&line("shop").await).await.is_some());
-            assert!(
-                call(&line(if is_other { "blog" } else { "shop" }).await)
-                    .await
-                    .is_none()
-            );
-            let status = fleet.client().inspect("leasehold-run.job").await.unwrap();
-            let claims = status
-                .holders
-                .into_iter()
-                .filter(|it| it.value.contains("warned"));
-            for claim in claims {
-                if warnings.iter().all(|(_, it)| *it != claim.value) {
-                    warnings.push((minute, claim.value));
-                }
+async fn two_commands_that_keep_displacing_each_other_fail_after_an_hour_until_one_is_renamed() {
+    for (schedule, gap, first_failure) in [("*/5 * * * *", MINUTE * 5, 13), ("@daily", DAY, 1)] {
+        for (takes_turns, fleet) in both_ways() {
+            let mut commands = ["shop", "blog"];
+            for round in 0..20 {
+                let failed = fleet.share_name(gap * round, schedule, &commands).await;
+                assert_eq!(failed, [round >= first_failure; 2], "{schedule} {round}");
+                assert!(fleet.entries().await <= 2);
+                takes_turns.then(|| commands.reverse());
+            }
+            for round in 20..25 {
+                let failed = fleet.share_name(gap * round, schedule, &["shop"]).await;
+                assert!(round < 24 || failed == [false; 2]);
             }
         }
-        let minutes = Vec::from_iter(warnings.iter().map(|it| it.0));
-        assert_eq!(minutes.len(), if is_other { 3 } else { 0 }, "{minutes:?}");
-        assert!(
-            minutes.windows(2).all(|it| it[1] - it[0] >= 60),
-            "{minutes:?}"
-        );
-        let record = fleet.record().await;
-        assert!(!record.has_failed() && record.conflicting_schedules.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollouts_of_an_edited_line_fail_nothing() {
+    for fleet in fleets() {
+        for minute in (0..300).step_by(5) {
+            let commands = match minute {
+                // Two rollouts in a row, and later a rollback.
+                0..55 => ["v1", "v2"],
+                55..110 => ["v3", "v2"],
+                110..200 => ["v3", "v3"],
+                200..255 => ["v3", "v2"],
+                _ => ["v2", "v2"],
+            };
+            let failed = fleet.share_name(MINUTE * minute, "*/5 * * * *", &commands);
+            assert_eq!(failed.await, [false; 2], "{minute}");
+        }
     }
 }

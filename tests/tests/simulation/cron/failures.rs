@@ -72,19 +72,26 @@ async fn each_kind_of_failure_stays_after_a_recovery_until_the_next_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_stays_for_a_week_with_a_schedule_and_for_ten_periods_without() {
+async fn a_job_that_stops_running_fails_its_check_for_a_year() {
     for (is_cron, fleet) in both_ways() {
-        let hours = if is_cron { 7 * 24 } else { 10 };
-        for hour in 0..=hours + 1 {
-            let hourly = match fleet.at(HOUR * hour).await {
-                client if is_cron => job(&client, "@hourly"),
-                client => client.lock("job").once_per(HOUR).with_record(true),
-            };
-            let work = hourly.run(async |_| (hour > 0).then_some(()).ok_or(()));
-            assert!(work.await.unwrap().is_some());
-            fleet.at(HOUR * hour + MINUTE * 59).await;
-            assert_eq!(fleet.last_failure().await.is_some(), hour < hours, "{hour}");
-        }
+        let hourly = match fleet.client() {
+            client if is_cron => job(&client, "@hourly"),
+            client => client.lock("job").once_per(HOUR).with_record(true),
+        };
+        assert!(
+            hourly
+                .run(async |_| Err::<(), _>(()))
+                .await
+                .unwrap()
+                .is_some()
+        );
+        fleet.at(DAY * 365).await;
+        let monitor = fleet.process(fleet.now());
+        monitor.hide_ages();
+        let record = monitor.client.job("job").await.unwrap().unwrap();
+        assert!(record.has_failed() && record.is_overdue());
+        assert_eq!(hour_of(&record.last_run), 0);
+        assert_eq!(fleet.at(DAY * 367).await.job("job").await.unwrap(), None);
     }
 }
 
@@ -194,25 +201,6 @@ async fn a_call_that_did_not_start_neither_is_the_last_failure_nor_displaces_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_pause_does_not_prolong_the_failure_of_a_job_that_has_recovered() {
-    for fleet in fleets() {
-        fleet.end_with(0, FAILED).await;
-        fleet.end_with(1, JobEnding::Succeeded).await;
-        let client = fleet.client();
-        client
-            .pause_job("job", None, DAY * 30, "ops")
-            .await
-            .unwrap();
-        for (day, is_kept) in [(6, true), (8, false)] {
-            fleet.at(DAY * day).await;
-            let record = fleet.record().await;
-            assert!(record.is_healthy(), "{record:?}");
-            assert_eq!(record.last_failure.is_some(), is_kept);
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn keeping_a_failure_takes_no_further_request() {
     for fleet in fleets() {
         let mut requests = Vec::new();
@@ -231,25 +219,17 @@ async fn keeping_a_failure_takes_no_further_request() {
     }
 }
 
-/// Friday's entry stays for ten times three days, and Monday's for only ten days.
 #[tokio::test(start_paused = true)]
-async fn a_failure_that_outlasts_the_newer_entries_of_a_stopped_job_is_its_last_result() {
+async fn a_failure_does_not_outlast_the_success_after_it() {
     for fleet in fleets() {
         let weekdays = async |day| job(&fleet.at(DAY * day).await, "0 0 * * 1-5");
         let friday = start(&weekdays(1).await, false).await.unwrap().unwrap();
         friday.finish(FAILED).await.unwrap();
         call(&weekdays(4).await).await.unwrap();
-        for (day, outcome) in [
-            (13, JobOutcome::Succeeded),
-            (15, JobOutcome::Failed),
-            (30, JobOutcome::Failed),
-        ] {
+        for day in [15, 369] {
             fleet.at(DAY * day).await;
             let record = fleet.record().await;
-            assert_eq!(record.last_run.outcome, outcome, "{day}");
-            assert_eq!(record.has_failed(), outcome == JobOutcome::Failed);
-            assert!(record.is_overdue());
+            assert!(!record.has_failed() && record.is_overdue(), "{day}");
         }
-        assert_eq!(fleet.at(DAY * 32).await.job("job").await.unwrap(), None);
     }
 }

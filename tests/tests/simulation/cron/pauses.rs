@@ -217,6 +217,23 @@ async fn a_pause_of_weeks_keeps_the_last_runs_also_if_it_is_extended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pauses_of_over_a_year_keep_the_last_run() {
+    for fleet in fleets() {
+        call(&fleet.host(0).await).await.unwrap();
+        let before = fleet.record().await;
+        for day in [0, 250] {
+            fleet.pause(day * MINUTES_PER_DAY + 10, DAY * 300).await;
+        }
+        fleet.at(DAY * 540).await;
+        let record = fleet.record().await;
+        assert!(
+            record.last_run == before.last_run && record.is_healthy(),
+            "{record:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_run_that_ends_during_a_long_pause_stays_on_record() {
     for (is_manual, fleet) in both_ways() {
         let mut run = start(&fleet.host(0).await, false).await.unwrap().unwrap();

@@ -14,7 +14,7 @@ use nix::unistd::User;
 
 use super::{
     file::{Crontab, Finding, Job},
-    invisible, shell, syntax,
+    home, invisible, mistakes, shell, syntax,
 };
 use crate::{
     env,
@@ -56,6 +56,8 @@ pub(super) struct Advice {
 impl Advice {
     pub(super) fn about(crontab: &Crontab, source: &Path) -> Self {
         let mut advice = Self::default();
+        advice.errors.extend(home::find_missing(crontab));
+        advice.errors.extend(mistakes::find(crontab));
         advice.variables(crontab);
         advice.notes.extend(Self::invisible_characters(crontab));
         advice.lock_files(&crontab.jobs);
@@ -73,12 +75,11 @@ impl Advice {
     }
 
     fn variables(&mut self, crontab: &Crontab) {
-        for variable in crontab.variables.iter().filter(|it| it.name == "MAILTO") {
-            let hint = "set it in the crontab that calls leasehold crontab run --once, or use \
-                        LEASEHOLD_ON_FAILURE, which reacts to the exit status and not to output";
-            let note = Finding::new(variable.line, "MAILTO is not followed", hint);
-            self.notes
-                .extend((!variable.value.is_empty()).then_some(note));
+        let homes = crontab.variables.iter().filter(|it| it.name == env::HOME);
+        for variable in homes.filter(|it| !Path::new(&it.value).is_dir()) {
+            let message = "HOME is no directory on this host";
+            let hint = "the jobs below it fail on each host that lacks it";
+            self.notes.push(Finding::new(variable.line, message, hint));
         }
         let delays = crontab
             .variables
@@ -101,8 +102,7 @@ impl Advice {
                 "the settings are {}; options such as --ttl follow a job's name",
                 SETTINGS.join(", ")
             );
-            self.warnings
-                .push(Finding::new(setting.line, message, hint));
+            self.errors.push(Finding::new(setting.line, message, hint));
         }
     }
 
@@ -294,15 +294,6 @@ impl Advice {
         if shell::ends_in_filter(command) {
             let message = "the command ends in grep, so the job fails whenever that prints nothing";
             self.note(job, message, "remove the filter, or append || true");
-        }
-        if shell::tests_hostname(command) {
-            let message =
-                "the command tests the host's name, so it does nothing when another host runs it";
-            self.note(
-                job,
-                message,
-                "remove the test, or move the line to that host's own crontab",
-            );
         }
     }
 }

@@ -16,16 +16,17 @@ use rustix::fs::{Access, access};
 use super::{
     exec::{self, EXEC},
     file::{Crontab, Job, has_option},
+    home,
     notice::{Listener, Notifier},
 };
 use crate::{
     cli::{CrontabCall, Global},
-    commands,
+    commands::{self, periodic},
     exit::{Exit, Problem, Scheme},
     os,
     output::{self, Level, Reporter},
     signals::{CANCEL, Signals},
-    time,
+    time, wait,
 };
 
 /// How a call ends that was cancelled before its command started, and no other call.
@@ -92,6 +93,14 @@ pub(super) async fn run(
     run.holding.leave_daemons = true;
     run.schedule.now = by_hand;
     run.schedule.logs_busy_skips = !once;
+    // Before the lock, so that the occurrence is left to a host that has the directory.
+    if let Err(problem) = home::require_directory() {
+        if let Some(job) = periodic::Job::of(&run, reporter)? {
+            let record = Box::pin(job.record_failure(&problem, global));
+            wait::unless_signalled(&mut signals, record).await;
+        }
+        return Err(problem);
+    }
     if !once {
         output::events::note_blocked_jobs();
     }

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     io::{self, PipeWriter, Read},
     os::unix::process::CommandExt,
+    path::Path,
     process::{ChildStdout, Command, Stdio},
     sync::Arc,
 };
@@ -387,6 +388,11 @@ impl<'a> Children<'a> {
         };
         let mut command = loaded.settings.program()?;
         exec::pass_variables(&mut command, &loaded.crontab, job);
+        // The hook must also report a job that has failed for lack of its `HOME`.
+        let home = loaded.crontab.value_of(job, env::HOME);
+        if home.is_some_and(|it| !Path::new(it).is_dir()) {
+            command.env_remove(env::wrapped(env::HOME.as_ref()));
+        }
         let input = hook::prepare(&mut command, script, call, exit)?;
         let style = (self.mode == Mode::Foreground).then_some(Style::Lines);
         let (pid, relay) = self.spawn(command, &call.name, style)?;

@@ -7,7 +7,6 @@
 use std::{
     ffi::{OsStr, OsString},
     os::unix::process::CommandExt,
-    path::Path,
     process::Command,
 };
 
@@ -53,7 +52,7 @@ pub(crate) fn exec(announcement: &OsStr, shell: &OsStr, arguments: &[OsString]) 
     signals::settle();
     let mut command = Command::new(shell);
     for (wrapped, name, value) in env::unwrapped() {
-        if name == "HOME" && Path::new(&value).is_dir() {
+        if name == env::HOME {
             command.current_dir(&value);
         }
         command.env_remove(wrapped).env(name, value);

@@ -48,6 +48,8 @@ pub(super) struct Crontab {
     /// The lines that only look like settings, with their numbers. Whether they do harm depends on
     /// the options and the environment too.
     pub(super) hidden_settings: Vec<(usize, HiddenVariable)>,
+    /// The numbers of the comment lines with options that reach no job.
+    pub(super) stray_options: Vec<usize>,
     pub(super) errors: Vec<Finding>,
     /// The lines that are ignored, and have an invisible character.
     pub(super) notes: Vec<Finding>,
@@ -148,6 +150,10 @@ impl Crontab {
             };
             let problem = match kind {
                 Kind::Ignored => continue,
+                Kind::StrayOptions => {
+                    crontab.stray_options.push(line.number);
+                    continue;
+                }
                 Kind::Noted(problem) => {
                     crontab.notes.push(Finding {
                         line: line.number,

@@ -1,4 +1,4 @@
-//! `leasehold crontab import`: adds names and the time zone, and keeps all other bytes.
+//! `leasehold crontab import`: adds names, the time zone and `HOME`, and keeps all other bytes.
 
 use std::{
     collections::BTreeSet,
@@ -12,6 +12,7 @@ use leasehold::Cron;
 use super::{
     advice::{self, Advice},
     file::{self, Crontab, Finding, TIMEZONE},
+    home,
     names::Names,
     shell,
     syntax::{self, ANNOTATION, BOM, Entry, Kind, Line, entries},
@@ -23,8 +24,6 @@ use crate::{
     output::{self, Level, Reporter, word},
 };
 
-const NO_NAMESPACE: &str = "another crontab in the same store can get the same names, and would then \
-                            skip these jobs; for a first import, add --namespace APP";
 const CLOSING_NOTES: [&str; 2] = [
     "each line will run on one host, and not always the same; move work on local files, such as \
      log rotation, back to each host's own crontab",
@@ -33,26 +32,24 @@ const CLOSING_NOTES: [&str; 2] = [
 
 pub(super) fn run(args: &CrontabImport, reporter: &Reporter) -> Result<Exit, Problem> {
     if args.file == Path::new("-") && io::stdin().is_terminal() {
-        let hint = "give a file, or run crontab -l | leasehold crontab import > app.cron";
+        let hint =
+            "give a file, or run crontab -l | leasehold crontab import --namespace APP > app.cron";
         return Err(Problem::usage("no crontab is given").hint(hint));
     }
     let (text, _) = file::read(&args.file)?;
     let (converted, mut notes) = convert(&text, args)?;
     output::bytes(&converted)?;
-    let crontab = Crontab::parse(&converted)?;
+    let mut crontab = Crontab::parse(&converted)?;
     let advice = Advice::about(&crontab, &args.file);
-    notes.extend(
-        [advice.errors, advice.warnings, advice.notes]
-            .into_iter()
-            .flatten(),
-    );
+    crontab.errors.extend(advice.errors);
+    crontab.errors.sort_by_key(|it| it.line);
+    notes.extend(advice.warnings.into_iter().chain(advice.notes));
     notes.sort_by_key(|it| it.line);
     // The line numbers are those of the output, which is the file that the user will edit.
     (notes.iter()).for_each(|it| it.report(Level::Note, "output", reporter));
     crontab.report_errors("output", reporter);
     if converted != text {
-        let namespace = args.namespace.is_none().then_some(NO_NAMESPACE);
-        (namespace.into_iter().chain(CLOSING_NOTES)).for_each(|it| reporter.say(Level::Note, it));
+        (CLOSING_NOTES.iter()).for_each(|it| reporter.say(Level::Note, it));
     }
     Ok(if crontab.errors.is_empty() {
         Exit::YES
@@ -90,12 +87,31 @@ pub(super) fn convert(
         output.note(message, "start the runner as that user");
         output.add(&format!("{}={user}", env::USER));
     }
-    let mut names = Names::new(&lines, user.is_some(), args.namespace.as_deref());
+    let owner = user.clone().or_else(|| value_of(&lines, env::USER));
+    if entries(above(&lines, env::HOME)).next().is_some()
+        && let Some(home) = home::of(owner.as_deref())
+    {
+        if owner.is_none() {
+            let message = format!("the jobs start in {}, your home directory", word(&home));
+            output.note(message, "change it if they had another on their old host");
+        }
+        output.add(&format!("{}={home}", env::HOME));
+    }
+    let namespace = args.namespace.as_deref().filter(|it| !it.is_empty());
+    let mut names = Names::new(&lines, user.is_some(), namespace);
     for line in &lines {
         match &line.kind {
             Kind::Job(entry) => output.job(line, entry, user.as_deref(), &mut names),
             _ => output.copy(&[line.raw]),
         }
+    }
+    if output.has_new_names && args.namespace.is_none() {
+        let message = "new names need a namespace, or another crontab in the same store could get \
+                       the same names and skip these jobs";
+        return Err(Problem::usage(message).hint(
+            "add --namespace APP with your application's name; if hosts already run an import \
+             without one, keep its names with --namespace ''",
+        ));
     }
     Ok((output.text, output.notes))
 }
@@ -105,6 +121,7 @@ struct Output {
     text: Vec<u8>,
     lines: usize,
     has_crlf: bool,
+    has_new_names: bool,
     notes: Vec<Finding>,
 }
 
@@ -139,6 +156,7 @@ impl Output {
                 (None, None) => String::new(),
             };
             self.add(&format!("# {ANNOTATION} {name}{options}"));
+            self.has_new_names = true;
             if let Some((lock, wrapper)) = lock.zip(wrapper) {
                 let hint = format!("the lines that share its file now share the lock {lock}");
                 self.note(format!("{wrapper} excludes only on its own host"), &hint);
@@ -176,13 +194,26 @@ impl Output {
     }
 }
 
-fn sets(line: &Line<'_>, variable: &str) -> bool {
-    matches!(line.kind, Kind::Variable(name, _) if name == variable.as_bytes())
+fn value<'a>(line: &Line<'a>, variable: &str) -> Option<&'a [u8]> {
+    match line.kind {
+        Kind::Variable(name, value) if name == variable.as_bytes() => Some(value),
+        _ => None,
+    }
+}
+
+fn value_of(lines: &[Line<'_>], variable: &str) -> Option<String> {
+    let value = lines.iter().find_map(|it| value(it, variable))?;
+    Some(String::from_utf8_lossy(value).into())
+}
+
+/// The lines for which `variable` is not set yet.
+fn above<'a>(lines: &'a [Line<'a>], variable: &str) -> &'a [Line<'a>] {
+    let end = lines.iter().position(|it| value(it, variable).is_some());
+    &lines[..end.unwrap_or(lines.len())]
 }
 
 fn lacks_timezone(lines: &[Line<'_>]) -> bool {
-    let end = lines.iter().position(|it| sets(it, TIMEZONE));
-    entries(&lines[..end.unwrap_or(lines.len())]).any(|(_, entry)| {
+    entries(above(lines, TIMEZONE)).any(|(_, entry)| {
         let words = entry.annotation.and_then(file::words);
         !words.is_some_and(|it| file::has_option(&it, "--timezone"))
     })
@@ -202,7 +233,7 @@ fn host_timezone() -> Result<String, Problem> {
 
 /// The user whose lines to keep, if this is a system crontab.
 fn user_column(lines: &[Line<'_>], args: &CrontabImport) -> Result<Option<String>, Problem> {
-    if lines.iter().any(|it| sets(it, env::USER)) {
+    if value_of(lines, env::USER).is_some() {
         return Ok(None);
     }
     let first_word =

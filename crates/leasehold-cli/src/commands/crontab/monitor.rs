@@ -5,10 +5,16 @@ use std::{os::unix::process::CommandExt, path::Path, time::SystemTime};
 use leasehold::Cron;
 
 use super::{
-    file::{self, Crontab},
+    file::{self, Crontab, Finding},
+    mistakes,
     settings::Settings,
 };
-use crate::{cli::Global, exit::Problem, output::Reporter};
+use crate::{
+    cli::Global,
+    env,
+    exit::Problem,
+    output::{Level, Reporter},
+};
 
 pub(crate) struct CrontabJobs {
     /// The valid lines, in the file's order.
@@ -17,6 +23,8 @@ pub(crate) struct CrontabJobs {
     pub(crate) modified: SystemTime,
     /// Some lines are invalid, and so never run.
     pub(crate) has_errors: bool,
+    mistakes: Vec<Finding>,
+    source: String,
 }
 
 pub(crate) struct CrontabJob {
@@ -38,12 +46,14 @@ impl CrontabJobs {
         settings.require_password()?;
         if !settings.are_inherited() {
             let arguments = std::env::args_os().skip(1);
+            let url = global.url.iter().map(|it| (env::URL_OPTION, it));
             let error = settings
                 .program()
-                .map_or_else(|it| it, |mut it| it.args(arguments).exec());
+                .map_or_else(|it| it, |mut it| it.args(arguments).envs(url).exec());
             return Err(Problem::usage(format!("cannot start a process: {error}")));
         }
-        crontab.report_errors(&path.to_string_lossy(), reporter);
+        let (source, mistakes) = (path.to_string_lossy(), mistakes::find(&crontab));
+        crontab.report_errors(&source, reporter);
         let jobs = crontab.jobs.into_iter().map(|job| CrontabJob {
             keeps_record: !job.run.schedule.no_record,
             allows_overlap: job.run.schedule.allow_overlap,
@@ -54,7 +64,17 @@ impl CrontabJobs {
             jobs: jobs.collect(),
             modified,
             has_errors: !crontab.errors.is_empty(),
+            mistakes,
+            source: source.into(),
         })
+    }
+
+    /// Reports the lines that make a job's record misleading, and returns whether the file is sound.
+    pub(crate) fn check(&self, reporter: &Reporter) -> bool {
+        for mistake in &self.mistakes {
+            mistake.report(Level::Error, &self.source, reporter);
+        }
+        !self.has_errors && self.mistakes.is_empty()
     }
 
     pub(crate) fn job(&self, name: &str) -> Option<&CrontabJob> {

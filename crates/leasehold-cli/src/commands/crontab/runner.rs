@@ -18,6 +18,7 @@ use super::{
     call::{MINUTE, minute_of},
     children::{Children, Loaded, Mode},
     file::{self, Crontab, Job},
+    home,
     queue::{Call, Queue},
     settings::Settings,
     ttl,
@@ -110,8 +111,7 @@ impl<'a> Runner<'a> {
             .password_file
             .iter()
             .try_for_each(|it| file::require_regular(it))?;
-        // For its errors and warnings about the options.
-        Store::find(global, reporter)?;
+        Store::check_options(global, reporter)?;
         let mut runner = Self {
             path,
             mode,
@@ -262,6 +262,7 @@ impl<'a> Runner<'a> {
             Problem::usage(format!("{source} has no valid job {}", word(name)))
                 .hint("leasehold crontab check lists the jobs of a file")
         })?;
+        home::require_for_manual_run(&self.loaded.crontab, job)?;
         let call = Call {
             name: name.into(),
             occurrence: job.cron.occurrence_of_call(time::now())?,

@@ -187,11 +187,14 @@ pub(super) fn tests_hostname(command: &str) -> bool {
     command.replace("||", ";").split([';', '&']).any(|part| {
         let words = || part.split(|it: char| it.is_whitespace() || "\"'`$(){}|".contains(it));
         let is_name = |it: &str| matches!(basename(it), "hostname" | "HOSTNAME");
-        let is_test = |it: &str| matches!(it, "[" | "[[" | "test" | "case");
+        let is_test = |it: &str| matches!(it, "[" | "[[" | "test");
+        let is_operator = |it: &str| matches!(it, "=" | "==" | "!=" | "=~");
+        let compares =
+            words().any(is_test) && words().any(is_operator) || words().any(|it| it == "case");
         let is_piped = |it: (&str, &str)| {
             it.0.split_whitespace().any(is_name) && it.1.trim_start().starts_with("grep ")
         };
-        (words().any(is_name) || part.contains("uname -n")) && words().any(is_test)
+        (words().any(is_name) || part.contains("uname -n")) && compares
             || part.split_once('|').is_some_and(is_piped)
     })
 }

@@ -27,6 +27,8 @@ pub(super) enum Kind<'a> {
     /// It looks like a comment or a blank line, and has an invisible character that deserves a note.
     Noted(Problem),
     Hidden(HiddenVariable),
+    /// A comment between an annotation and its job that begins with an option.
+    StrayOptions,
 }
 
 /// A line that looks like a variable, but does not set it because of an invisible character.
@@ -67,6 +69,8 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
                     lines[earlier].kind = unused();
                 }
                 Kind::Ignored
+            } else if pending.is_some() && begins_with_option(comment) {
+                Kind::StrayOptions
             } else {
                 pending = pending.filter(|_| !is_disabled_job(comment));
                 let note = pending.and_then(|_| hidden_disabled_job(comment));
@@ -159,6 +163,10 @@ fn annotation(comment: &[u8]) -> Option<&[u8]> {
         .then_some(rest)
 }
 
+fn begins_with_option(comment: &[u8]) -> bool {
+    matches!(skip_blanks(comment), [b'-', b'-', b'a'..=b'z', ..])
+}
+
 /// The error for a comment that only looks like an annotation.
 fn hidden_annotation(comment: &[u8]) -> Option<Problem> {
     annotation(invisible::as_shown(comment).as_bytes())?;
@@ -237,6 +245,9 @@ fn entry(line: &[u8]) -> Result<Entry<'_>, Problem> {
     let count = match line {
         [b'@', ..] => 1,
         [b'0'..=b'9' | b'*' | b'?', ..] => 5,
+        [b'"' | b'\'', b'@' | b'0'..=b'9' | b'*', ..] => {
+            return refuse("the schedule is in quotes", "remove them");
+        }
         _ if line.starts_with(b"export ") => {
             return refuse("a crontab has no export", "write NAME=value");
         }

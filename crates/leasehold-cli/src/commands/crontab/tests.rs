@@ -28,7 +28,7 @@ fn import(text: &[u8]) -> Option<Vec<u8>> {
         file: "-".into(),
         timezone: Some("UTC".into()),
         user: None,
-        namespace: None,
+        namespace: Some(String::new()),
     };
     convert(text, &args).ok().map(|it| it.0)
 }

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 use super::{FILE, ask, import, write};
 use crate::kit::{Said, Store, finish};
 
-/// Each is a crontab, the status of `check`, and a part of the only finding.
+/// Each is a crontab, the status of `import` and `check`, and a part of the only finding.
 const DOUBTFUL: [(&str, i32, &str); 21] = [
     (
         "@daily /bin/tar czf secret-$(date +%F).tgz .",
@@ -32,17 +32,17 @@ const DOUBTFUL: [(&str, i32, &str); 21] = [
     ),
     (
         "@daily if [ \"$(hostname)\" = secret ]; then /bin/a; fi",
-        0,
+        1,
         "host's name",
     ),
     (
         "@daily test `uname -n` = secret && /bin/a",
-        0,
+        1,
         "host's name",
     ),
     (
         "@daily /bin/hostname | grep -q secret && /bin/a",
-        0,
+        1,
         "host's name",
     ),
     (
@@ -72,8 +72,8 @@ const DOUBTFUL: [(&str, i32, &str); 21] = [
         0,
         "add --allow-overlap",
     ),
-    ("LEASEHOLD_TTL=secret", 0, "LEASEHOLD_TTL is no setting"),
-    ("MAILTO=secret", 0, "LEASEHOLD_ON_FAILURE"),
+    ("LEASEHOLD_TTL=secret", 1, "LEASEHOLD_TTL is no setting"),
+    ("MAILTO=secret", 1, "LEASEHOLD_ON_FAILURE"),
     ("RANDOM_DELAY=30", 0, "RANDOM_DELAY is not followed"),
     (
         "# leasehold: a\n@daily /bin/flock /a secret\n# leasehold: b --also b-lock\n@daily /bin/flock /a b",
@@ -114,8 +114,9 @@ fn review(text: &str) -> [Said; 2] {
     let store = &Store::new();
     fs::create_dir(store.path().join("bin")).unwrap();
     fs::write(store.path().join("bin/daemon"), "").unwrap();
+    let text = format!("HOME={}\n{text}", store.path().display());
     fs::write(store.path().join(FILE), text).unwrap();
-    let mut import = super::command(store, "crontab import --timezone UTC");
+    let mut import = super::command(store, "crontab import --timezone UTC --namespace=");
     let imported = finish(import.env("PATH", "bin"));
     write(store, &imported.stdout);
     [imported, ask(store, "crontab check")]
@@ -132,7 +133,7 @@ fn import_and_check_both_report_each_doubtful_line_without_quoting_it() {
         let [imported, checked] = review(text);
         assert_eq!(
             (imported.code(), checked.code()),
-            (0, status),
+            (status, status),
             "{text}: {checked:?}"
         );
         for said in [imported, checked] {

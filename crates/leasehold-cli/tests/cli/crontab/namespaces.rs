@@ -1,10 +1,10 @@
 //! Several crontabs in one store.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fs};
 
 use leasehold_testkit::on_deployments;
 
-use super::{ask, due_now, import, write};
+use super::{FILE, ask, due_now, import, job, write};
 use crate::kit::Store;
 
 fn annotations(lines: &[&str]) -> Vec<String> {
@@ -55,7 +55,7 @@ fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_arg
         "@daily c",
     ]);
     assert_eq!(BTreeSet::from_iter(&equal).len(), 4, "{equal:?}");
-    for namespace in ["", "a'b", ".a", "leasehold-job"] {
+    for namespace in ["a'b", ".a", "leasehold-job"] {
         let said = import(
             &Store::new(),
             "@daily a",
@@ -63,6 +63,59 @@ fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_arg
         );
         assert_eq!((said.code(), &*said.stdout), (2, ""), "{namespace}");
     }
+}
+
+#[test]
+fn import_adds_no_name_without_a_namespace() {
+    let store = &Store::new();
+    let import = |text: &str, options: &str| {
+        fs::write(store.path().join(FILE), text).unwrap();
+        ask(store, &format!("crontab import --timezone UTC{options}"))
+    };
+    let said = import("@daily ./backup.sh\n", "");
+    assert_eq!((said.code(), &*said.stdout), (2, ""));
+    assert!(said.stderr.contains("--namespace APP"), "{said:?}");
+    let named = import("@daily ./backup.sh\n", " --namespace=").stdout;
+    assert!(named.contains("# leasehold: backup\n"), "{named}");
+    assert_eq!(import(&named, "").stdout, named);
+}
+
+#[test]
+fn a_line_that_another_command_has_displaced_since_yesterday_fails_with_its_check() {
+    let (store, due) = (&Store::new(), &due_now());
+    let run = |app: &str| {
+        write(store, &job("backup", due, &format!("echo {app}")));
+        ask(store, "crontab run --once")
+    };
+    assert_eq!([run("shop").code(), run("blog").code()], [0, 0]);
+    // Replaces today's note with yesterday's.
+    let record = "leasehold-job.backup";
+    let holders = store.status(record)["holders"].take();
+    let is_note = |it: &&serde_json::Value| it["label"].as_str().unwrap().contains("contested");
+    let note = holders.as_array().unwrap().iter().find(is_note).unwrap();
+    let yesterday = |field: &str| match field.split_once('=') {
+        Some((key @ ("start" | "first"), ms)) => {
+            format!("{key}={}", ms.parse::<u64>().unwrap() - 86_400_000)
+        }
+        _ => field.into(),
+    };
+    let label = Vec::from_iter(note["label"].as_str().unwrap().split(',').map(yesterday));
+    let owner = note["owner"].as_str().unwrap();
+    store.ask(["release", "--force", record, "--owner", owner, "--yes"]);
+    let (label, script) = (label.join(","), store.script());
+    let _note = store.start(["run", record, "--shared", "--label", &label, "-c", &script]);
+    store.wait_begun();
+
+    let said = run("blog");
+    assert!(
+        said.code() == 1 && said.stderr.contains("--namespace"),
+        "{said:?}"
+    );
+    let said = ask(store, "jobs --check --crontab");
+    assert!(
+        said.code() == 1 && said.stdout.contains("another command"),
+        "{said:?}"
+    );
 }
 
 #[test]
@@ -98,7 +151,7 @@ fn hosts_with_different_release_folders_run_a_line_once_and_see_its_failure() {
 
 on_deployments! {
     #[ignore = "deep: starts a server"]
-    two_files_with_one_name_warn_once_unless_namespaces_keep_them_apart: jobs => |kind| two_files(&Store::on(kind));
+    two_files_with_one_name_warn_unless_namespaces_keep_them_apart: jobs => |kind| two_files(&Store::on(kind));
     short: file;
 }
 
@@ -118,7 +171,6 @@ fn two_files(store: &Store) {
     assert_eq!(run("shop", ""), ("shop\n".into(), false));
     assert_eq!(run("shop", ""), (String::new(), false));
     assert_eq!(run("blog", ""), (String::new(), true));
-    assert_eq!(run("blog", ""), (String::new(), false));
     for app in ["shop", "blog"] {
         assert_eq!(
             run(app, &format!(" --namespace {app}")),

@@ -23,7 +23,7 @@ fn overlap(store: &Store) {
     let [first, second] = [30, 20].map(minutes_ago);
     let slow = start(store, &first, "", &format!("{}; exit 3", store.script()));
     store.wait_begun();
-    assert_eq!(check(store), json!([0, "started"]));
+    assert_eq!(check(store), json!([0, "running"]));
     let race = [(); 2].map(|()| start(store, &second, "", "echo ran$LEASEHOLD_HELD"));
     let race = race.map(Running::end);
     assert!(race.iter().all(|it| it.code() == 0), "{race:?}");
@@ -32,7 +32,7 @@ fn overlap(store: &Store) {
     assert_eq!(slow.end().code(), 3);
     assert_eq!(
         check(store),
-        json!([1, "started, previously failed (status 3)"])
+        json!([1, "succeeded, previously failed (status 3)"])
     );
 }
 
@@ -90,6 +90,24 @@ fn neither_an_outage_nor_a_force_release_nor_a_killed_wrapper_ends_the_command()
     let [killed, said] = runs.map(Running::end);
     assert_eq!(killed.stdout, "done\n");
     assert_eq!((said.code(), &*said.stdout), (0, "done\n"), "{said:?}");
+}
+
+fn crash(store: &Store) {
+    let run = start(store, &minutes_ago(30), "--ttl 3s", &store.script());
+    store.wait_begun();
+    run.signal(Signal::SIGKILL);
+    wait_until("the check fails", || check(store) == json!([1, "crashed"]));
+    let job = store.ask("jobs --json job".split(' ')).json()["jobs"][0].take();
+    assert_eq!(job["last_success"], Value::Null);
+    store.let_end();
+    assert_eq!(start(store, &minutes_ago(20), "", "true").end().code(), 0);
+    assert_eq!(check(store), json!([1, "succeeded, previously crashed"]));
+}
+
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    a_killed_run_is_no_success_and_fails_the_check: jobs => |kind| crash(&Store::on(kind));
+    short: file redis;
 }
 
 #[test]

@@ -21,15 +21,25 @@ fn original(imported: &str) -> String {
     String::from_iter(imported.split_inclusive('\n').filter(|it| !is_added(it)))
 }
 
-#[test]
-fn import_proposes_the_released_names_and_leaves_a_released_file_as_it_is() {
+/// What `import` prints for `text`, without the `HOME` that it adds.
+fn imported_again(text: &str, options: &str) -> String {
     let store = &Store::new();
-    let said = import(store, &original(IMPORTED), "");
+    let home = format!("HOME={}\n", store.path().display());
+    import(store, text, options).stdout.replacen(&home, "", 1)
+}
+
+/// `file` with the corrections that `check` asks for. The shell rejects the `%` under cron too.
+fn corrected(file: &str) -> String {
+    let file = file.replace("$(hostname)", "$ROLE").replace("+%F", "+\\%F");
+    format!("HOME=/\n{file}")
+}
+
+#[test]
+fn import_proposes_the_released_names_and_adds_only_a_home_to_a_released_file() {
     // The only option that a later release adds.
-    let names = said.stdout.replace(" --allow-overlap\n", "\n");
-    assert_eq!((said.code(), &*names), (0, IMPORTED), "{}", said.stderr);
-    let said = import(store, IMPORTED, "");
-    assert_eq!((said.code(), &*said.stdout), (0, IMPORTED), "{said:?}");
+    let names = imported_again(&original(IMPORTED), "").replace(" --allow-overlap\n", "\n");
+    assert_eq!(names, IMPORTED);
+    assert_eq!(imported_again(IMPORTED, ""), IMPORTED);
 }
 
 #[test]
@@ -37,10 +47,9 @@ fn import_proposes_the_released_names_in_a_namespace_and_check_passes_them() {
     let store = &Store::new();
     for imported in IN_NAMESPACE {
         for text in [&original(imported), imported] {
-            let said = import(store, text, " --namespace shop");
-            assert_eq!((said.code(), &*said.stdout), (0, imported), "{said:?}");
+            assert_eq!(imported_again(text, " --namespace shop"), imported);
         }
-        fs::write(store.path().join(FILE), imported).unwrap();
+        fs::write(store.path().join(FILE), corrected(imported)).unwrap();
         let said = ask(store, "crontab check");
         assert_eq!(said.code(), 0, "{said:?}");
     }
@@ -49,9 +58,7 @@ fn import_proposes_the_released_names_in_a_namespace_and_check_passes_them() {
 #[test]
 fn check_passes_a_released_file_and_keeps_its_json() {
     let store = &Store::new();
-    // The shell rejects this command under cron too.
-    let file = IMPORTED.replace("+%F", "+\\%F");
-    fs::write(store.path().join(FILE), &file).unwrap();
+    fs::write(store.path().join(FILE), corrected(IMPORTED)).unwrap();
     let said = ask(store, "crontab check --json");
     let report = said.json();
     assert_eq!(
@@ -62,7 +69,7 @@ fn check_passes_a_released_file_and_keeps_its_json() {
     let jobs = report["jobs"].as_array().unwrap();
     assert_eq!(jobs.len(), 33);
     let first = ["line", "name", "cron"].map(|it| jobs[0][it].clone());
-    let expected = json!([6, "artisan-schedule-run", "* * * * * UTC"]);
+    let expected = json!([7, "artisan-schedule-run", "* * * * * UTC"]);
     assert_eq!(Value::from(first), expected);
     assert!(jobs[0]["next"].as_str().unwrap().ends_with(":00Z"));
 }
@@ -89,7 +96,6 @@ fn a_released_file_runs_with_each_of_its_options_and_settings() {
         store,
         &format!("{settings}A = 'b c'\n{}", lines.collect::<String>()),
     );
-    assert_eq!(ask(store, "crontab check").code(), 0);
     let said = ask(store, "crontab run --once");
     assert_eq!((said.code(), &*said.stderr), (0, ""));
     let mut output = Vec::from_iter(said.stdout.lines());
@@ -98,7 +104,8 @@ fn a_released_file_runs_with_each_of_its_options_and_settings() {
     assert_eq!(output, Vec::from_iter(expected));
     let said = ask(store, "jobs --check --json --crontab");
     let jobs = said.json()["jobs"].as_array().unwrap().clone();
-    assert_eq!((said.code(), jobs.len()), (0, options.len() - 1));
+    assert_eq!((said.code(), jobs.len()), (1, options.len() - 1));
+    assert!(said.stderr.contains("MAILTO"), "{said:?}");
     assert!(jobs.iter().all(|it| it["summary"] == "succeeded"));
 }
 
@@ -137,15 +144,14 @@ fn released_and_current_hosts_share_a_file_in_both_orders() {
             assert_eq!(ask_on(host, "jobs --check --crontab").code(), 0);
         }
     }
-    // The entry that limits the warning about another command is no marker.
+    // The previous release ignores the note about another command.
     write(store, &job("a", due, "echo other"));
     assert!(
         ask(store, "crontab run --once")
             .stderr
             .contains("another command")
     );
-    let said = ask_previous(store, "crontab run --once");
-    assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+    assert_eq!(ask_previous(store, "jobs --check --crontab").code(), 0);
 }
 
 #[test]
@@ -174,5 +180,21 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
         write(store, &job("a --allow-overlap", due, command));
         assert_eq!(ask(store, &format!("crontab run {mode}")).stdout, "ran\n");
         assert_eq!(released(command), expected);
+    }
+}
+
+#[test]
+#[ignore = "deep: needs the previous release"]
+fn an_overlapping_run_of_the_previous_release_counts_as_started_and_not_as_crashed() {
+    let store = &Store::new();
+    write(store, &job("a --allow-overlap", "@yearly", "true"));
+    for (is_previous, summary) in [(true, "started"), (false, "succeeded"), (true, "started")] {
+        let run = if is_previous { ask_previous } else { ask };
+        assert_eq!(run(store, "crontab run --now a").code(), 0);
+        let said = ask(store, "jobs --check --json --crontab");
+        assert_eq!(
+            (said.code(), &said.json()["jobs"][0]["summary"]),
+            (0, &json!(summary))
+        );
     }
 }

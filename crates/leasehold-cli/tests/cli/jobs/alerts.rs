@@ -68,6 +68,7 @@ fn the_rules_tell_a_hung_job_a_lost_record_and_an_outage_apart() {
         ([up, zero, hour, up, "_"], &["JobOverdue"]),
         ([up, zero, gone, "1 stale", "_"], &["JobMissing"]),
         ([up, up, gone, "0 stale", "_"], &[]),
+        ([up, zero, "_", "_", "_"], &["JobsUnmonitored"]),
         ([zero, "0 stale", gone, "_", "_"], &["JobsUnmonitored"]),
         (["1 stale", "0 stale", gone, "_", "_"], &["JobsUnmonitored"]),
     ] {

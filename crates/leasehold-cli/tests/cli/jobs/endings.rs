@@ -22,7 +22,7 @@ const ENDINGS: [(&str, i32, &str); 8] = [
 /// Checks each ending, and returns those after which the next call runs the job.
 fn repeated_endings(options: &[&str]) -> Vec<&'static str> {
     let mut repeated = Vec::new();
-    for (ending, status, mut summary) in ENDINGS {
+    for (ending, status, summary) in ENDINGS {
         let store = &Store::new();
         let start = |rest: &[&str]| store.start([&["run", "job"], options, rest].concat());
         let program = store.path().join("program");
@@ -44,9 +44,6 @@ fn repeated_endings(options: &[&str]) -> Vec<&'static str> {
             run.signal(Signal::SIGTERM);
         }
         let said = run.end();
-        if ending == "success" && options.contains(&"--allow-overlap") {
-            summary = "started";
-        }
         assert_eq!(said.code(), status, "{ending}: {said:?}");
         assert_eq!(record(store)["summary"], summary, "{ending}");
         let next = start(&["-c", "echo ran"]).end();

@@ -1,6 +1,6 @@
 //! What a cron job says about a mistake, and the options that avoid one.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use leasehold_testkit::{
     platform::{IS_POSIX, require_linux, require_that},
@@ -9,7 +9,7 @@ use leasehold_testkit::{
 use serde_json::json;
 
 use super::{ask, cron::Daily, record};
-use crate::kit::{Marker, Running, Said, Store, bare, finish, wait_until};
+use crate::kit::{Marker, Running, Said, Store, finish, wait_until};
 
 /// The status, the output and the messages.
 fn result(said: &Said) -> (i32, &str, &str) {
@@ -89,53 +89,48 @@ fn a_change_of_schedule_is_silent_and_a_second_zone_is_not() {
 }
 
 #[test]
-fn a_scheduler_in_another_zone_is_named_unless_somebody_has_run_the_job() {
-    let store = &Store::new();
-    // In the host's zone this is every minute of the current and the next hour.
-    let hours = [0, 23 * 60].map(|it| Daily::minutes_ago(it).expression);
-    let hours = hours.each_ref().map(|it| it.split(' ').nth(1).unwrap());
-    let expression = format!("* {} * * *", hours.join(","));
-    let call = |store: &Store, host: &str, options: &str| {
-        let line = format!("run job --timezone Etc/GMT-6 {options} -c true --cron");
-        let mut command = store.command(line.split_whitespace().chain([&*expression]));
-        finish(command.env("TZ", host))
-    };
-    let said = call(store, "Etc/GMT-12", "");
-    assert_eq!(result(&said), (0, "", ""));
-    assert!(!store.file().exists());
-    let said = call(store, "UTC", "");
-    assert_eq!(said.code(), 0);
-    assert!(
-        said.stderr.contains("is in Etc/GMT-6") && said.stderr.contains("zone, UTC"),
-        "{said:?}"
-    );
-    let down = Store::at(&format!("redis://{}", refusing_address()));
-    assert_eq!(
-        result(&call(&down, "UTC", "--connect-timeout 100ms")),
-        (0, "", "")
-    );
-    call(store, "UTC", "--now");
-    assert_eq!(result(&call(store, "UTC", "")), (0, "", ""));
-}
-
-#[test]
-fn the_first_run_on_the_implicit_store_warns_once() {
-    let home = Store::new();
-    let warns = |name: &str, options: &str| {
-        let line = format!("run {name} --once-per 1d --no-record --now {options} -c true");
-        let said = finish(
-            bare()
-                .env("HOME", home.path())
-                .args(line.split_whitespace()),
+fn a_scheduler_in_another_zone_fails_the_call_and_the_check_unless_somebody_has_run_the_job() {
+    // Every minute of this hour and the next, by the clock of `date`.
+    let this_hour = |tz: Option<&str>| {
+        let mut date = Command::new("date");
+        let hour = finish(
+            date.arg("+%H")
+                .env_remove("TZ")
+                .envs(tz.map(|it| ("TZ", it))),
         );
-        assert_eq!(said.code(), 0, "{said:?}");
-        said.stderr.contains("every other host will run it too")
+        let hour: u8 = hour.stdout.trim().parse().unwrap();
+        format!("* {hour},{} * * *", (hour + 1) % 24)
     };
-    let calls = [("a", "--url file:"), ("a", ""), ("a", ""), ("b", "")];
-    assert_eq!(
-        calls.map(|it| warns(it.0, it.1)),
-        [false, true, false, true]
-    );
+    let host = finish(Command::new("date").arg("+%z").env_remove("TZ")).stdout;
+    let offset = host[..3].parse::<i8>().unwrap();
+    // That many hours east of this host. The sign of these names is reversed.
+    let zone = |east: i8| format!("Etc/GMT{:+}", 12 - (offset + east + 12).rem_euclid(24));
+    let call = |store: &Store, schedule: &str, tz: &str, options: &str| {
+        let line = format!("run job --timezone {} {options} -c true --cron", zone(6));
+        let mut command = store.command(line.split_whitespace().chain([schedule]));
+        finish(command.env("TZ", tz))
+    };
+    let (store, tz) = (&Store::new(), &zone(12));
+    let elsewhere = this_hour(Some(tz));
+    assert_eq!(result(&call(store, &elsewhere, &zone(18), "")), (0, "", ""));
+    assert!(!store.file().exists());
+    // A program's scheduler follows TZ, and cron ignores it.
+    for (schedule, tz) in [(elsewhere, tz), (this_hour(None), &zone(6))] {
+        let store = &Store::new();
+        let said = call(store, &schedule, tz, "");
+        assert!(
+            said.code() == 125 && said.stderr.contains("host's zone"),
+            "{said:?}"
+        );
+        assert_eq!(ask(store, "jobs --check").code(), 1);
+        assert_eq!(record(store)["summary"], "failed to start (status 125)");
+        let down = Store::at(&format!("redis://{}", refusing_address()));
+        let said = call(&down, &schedule, tz, "--connect-timeout 100ms");
+        assert_eq!(result(&said), (0, "", ""));
+        call(store, &schedule, tz, "--now");
+        assert_eq!(result(&call(store, &schedule, tz, "")), (0, "", ""));
+        assert_eq!(ask(store, "jobs --check").code(), 0);
+    }
 }
 
 #[test]

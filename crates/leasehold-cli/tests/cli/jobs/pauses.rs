@@ -45,7 +45,6 @@ on_deployments! {
     short: file redis;
 }
 
-/// The command that pauses is another process than the runs, so a copy under its own owner differs.
 fn pause_for_weeks(store: &Store) {
     let [first, second] = [30, 20].map(Daily::minutes_ago);
     assert!(first.runs(store, "", 0) && second.runs(store, "", 3));
@@ -77,6 +76,33 @@ on_deployments! {
     a_pause_of_weeks_keeps_the_host_process_and_times_of_the_last_runs: jobs =>
         |kind| pause_for_weeks(&Store::on(kind));
     short: file redis;
+}
+
+#[test]
+fn the_copy_of_an_entry_that_a_pause_would_outlast_names_the_same_process() {
+    let store = &Store::new();
+    let start = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let label =
+        format!("job1,succeeded,token=1,start={start},elapsed=0,period=60000,cron=@daily UTC");
+    let script = store.script();
+    let writer = store.start([
+        "run",
+        "leasehold-job.job",
+        "-s",
+        "--label",
+        &label,
+        "-c",
+        &script,
+    ]);
+    store.wait_begun();
+    expect(store, "jobs --pause job --for 30d", 0, "paused until");
+    assert!(
+        store
+            .status("leasehold-job.job")
+            .to_string()
+            .contains("hold=")
+    );
+    assert_eq!(record(store)["last_run"]["pid"], writer.pid().as_raw());
 }
 
 #[test]

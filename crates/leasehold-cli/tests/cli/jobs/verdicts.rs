@@ -48,16 +48,11 @@ fn a_result_that_an_outage_keeps_from_the_record_is_reported() {
 }
 
 #[test]
-fn jobs_takes_a_prefix_a_jobs_own_allowance_and_can_fail_without_records() {
+fn jobs_takes_a_prefix_a_jobs_own_allowance_and_fails_a_check_of_nothing() {
     let store = &Store::new();
     ask(store, "run a/1 --once-per 1h --overdue-after 2d -- true");
     ask(store, "run b/1 --once-per 1h -- false");
-    for (options, code) in [
-        ("a/ --fail-if-empty", 0),
-        ("b/", 1),
-        ("c/", 0),
-        ("c/ --fail-if-empty", 1),
-    ] {
+    for (options, code) in [("a/", 0), ("b/", 1), ("c/", 1)] {
         let said = ask(store, &format!("jobs --check --name-prefix {options}"));
         assert_eq!(said.code(), code, "{options}: {said:?}");
     }

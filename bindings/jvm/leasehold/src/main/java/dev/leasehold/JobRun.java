@@ -16,7 +16,7 @@ import java.util.OptionalLong;
  * @param duration how long it took; that is unknown after a crash
  * @param fencingToken its fencing token
  * @param manual whether it was started by hand
- * @param detached whether only its start is known, as with {@code --allow-overlap}; it then counts
+ * @param detached whether only its start is known, as for an overlapping run in 0.1; it then counts
  *     as succeeded
  */
 public record JobRun(

@@ -1,0 +1,64 @@
+//! Lines that the runner accepts, but whose jobs can then succeed without doing their work, or fail
+//! without an alert. They fail `import`, `check` and `jobs --check --crontab`.
+
+use super::{
+    file::{Crontab, Finding, Variable},
+    shell,
+};
+use crate::{env, output::escape};
+
+/// Cron sets these for every command.
+const PREDEFINED: [&str; 5] = ["HOME", "LOGNAME", "PATH", "SHELL", "USER"];
+
+/// A shell expands their values itself.
+const EXPANDED_LATER: [&str; 3] = ["BASH_ENV", "ENV", env::ON_FAILURE];
+
+/// In the file's order. None quotes a command or a value, which may contain a password.
+pub(super) fn find(crontab: &Crontab) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for variable in crontab.variables.iter().chain(&crontab.settings) {
+        if variable.name == "MAILTO" && !variable.value.is_empty() {
+            let message = "the runner ignores MAILTO, so an error in a job's output alerts nobody";
+            let hint = "move the line to the crontab that calls leasehold crontab run --once, or \
+                        replace it with LEASEHOLD_ON_FAILURE=COMMAND, which sees only the exit \
+                        status, so that a pipeline needs SHELL=/bin/bash and set -o pipefail";
+            found.push(Finding::new(variable.line, message, hint));
+        } else if expects_expansion(variable, crontab) {
+            let name = escape(&variable.name.to_string_lossy());
+            let message = format!("a crontab expands no variable in the value of {name}");
+            found.push(Finding::new(variable.line, message, "write the value out"));
+        }
+    }
+    for &line in &crontab.stray_options {
+        let message = "options on a second comment line are ignored";
+        found.push(Finding::new(
+            line,
+            message,
+            "move them after the job's name",
+        ));
+    }
+    for job in &crontab.jobs {
+        if shell::tests_hostname(&String::from_utf8_lossy(&job.command)) {
+            let message =
+                "the command tests the host's name, so it does nothing when another host runs it";
+            let hint = "remove the test, or move the line to that host's own crontab";
+            found.push(Finding::new(job.line, message, hint));
+        }
+    }
+    found.sort_by_key(|it| it.line);
+    found
+}
+
+/// Whether the value refers to a variable of cron or of the file. Any other `$` may be literal, as in
+/// a password.
+fn expects_expansion(variable: &Variable, crontab: &Crontab) -> bool {
+    let is_known = |rest: &str| {
+        let mut words = rest
+            .trim_start_matches('{')
+            .split(|it: char| !it.is_alphanumeric() && it != '_');
+        let name = words.next().unwrap_or_default();
+        PREDEFINED.contains(&name) || crontab.variables.iter().any(|it| it.name == name)
+    };
+    let value = variable.value.to_string_lossy();
+    EXPANDED_LATER.iter().all(|it| variable.name != *it) && value.split('$').skip(1).any(is_known)
+}

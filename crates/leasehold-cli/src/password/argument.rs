@@ -1,0 +1,61 @@
+//! Keeps the password of `--url` out of the process list, which every user can read.
+//!
+//! The program starts again with the password masked in its arguments, and gets the whole URL in a
+//! variable that no command inherits.
+
+use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
+
+use leasehold::backend::without_password;
+
+use crate::{cli::Global, env, exit::Problem, os};
+
+/// Replaces this process if its `arguments` show a password. In the new process, it restores the URL
+/// in `global`. It must be called before any thread starts.
+///
+/// # Errors
+///
+/// The program cannot start again.
+pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<(), Problem> {
+    if let Some(url) = env::get(env::URL_OPTION) {
+        // SAFETY: this is the only thread.
+        #[allow(unsafe_code)]
+        unsafe {
+            std::env::remove_var(env::URL_OPTION);
+        }
+        global.url = url.into_string().ok();
+        return Ok(());
+    }
+    let masked = mask(arguments);
+    let Some(url) = global.url.as_ref().filter(|_| masked != arguments) else {
+        return Ok(());
+    };
+    // By its real path, which gives the process its name.
+    let error = match os::program().and_then(std::fs::canonicalize) {
+        Ok(program) => Command::new(program)
+            .arg0(&masked[0])
+            .args(&masked[1..])
+            .env(env::URL_OPTION, url)
+            .exec(),
+        Err(error) => error,
+    };
+    let message = format!("cannot hide the password in --url from other users: {error}");
+    Err(Problem::usage(message).hint("use LEASEHOLD_URL or --password-file"))
+}
+
+/// The arguments after `--` are the command's own.
+fn mask(arguments: &[OsString]) -> Vec<OsString> {
+    let mut masked = arguments.to_vec();
+    for index in (1..arguments.len()).take_while(|&it| arguments[it] != "--") {
+        let argument = arguments[index].to_str().unwrap_or_default();
+        let (option, url) = match argument.strip_prefix("--url=") {
+            Some(url) => ("--url=", url),
+            None if arguments[index - 1] == "--url" => ("", argument),
+            None => continue,
+        };
+        let shown = without_password(url);
+        if shown.contains("***") {
+            masked[index] = format!("{option}{shown}").into();
+        }
+    }
+    masked
+}

@@ -1,0 +1,58 @@
+//! Lines that run, but whose success would mean nothing.
+
+use super::{ask, due_now, import, job, write};
+use crate::kit::Store;
+
+#[test]
+fn a_line_that_hides_undone_work_still_runs_but_fails_import_and_both_checks() {
+    let host = "echo ran; if [ \"$(hostname)\" = web-1 ]; then echo work; fi";
+    for (above, command, cause) in [
+        ("", host, "tests the host's name"),
+        ("MAILTO=ops\n", "echo ran", "ignores MAILTO"),
+        ("PATH=$PATH:/opt/bin\n", "echo ran", "expands no variable"),
+        ("A=/srv\nB=${A}/log\n", "echo ran", "value of B"),
+        ("# --max-hold 2h\n", "echo ran", "second comment line"),
+    ] {
+        let store = &Store::new();
+        let lines = format!("# leasehold: a\n{above}{} {command}\n", due_now());
+        let imported = import(store, &lines, "");
+        assert!(imported.stdout.ends_with(&lines), "{imported:?}");
+        write(store, &lines);
+        let ran = ask(store, "crontab run --once");
+        assert_eq!((ran.code(), &*ran.stdout), (0, "ran\n"), "{ran:?}");
+        let checks = ["crontab check", "jobs --check --crontab"].map(|it| ask(store, it));
+        for said in checks.iter().chain([&imported]) {
+            assert!(said.code() == 1 && said.stderr.contains(cause), "{said:?}");
+        }
+        assert_eq!(ask(store, "jobs --pause --for 1h --crontab").code(), 0);
+    }
+}
+
+#[test]
+fn lines_that_only_resemble_those_pass() {
+    let store = &Store::new();
+    let above = "MAILTO=\"\"\nPASSWORD=pa$$word$HOMER\nBASH_ENV=$HOME/.bashrc\n\
+                 LEASEHOLD_ON_FAILURE=$HOME/alert\n# --verbose is off\n";
+    let command = "[ -d /srv/$(hostname) ] || mkdir /srv/$(hostname)";
+    write(
+        store,
+        &(above.to_owned() + &job("a\n# -----", "@yearly", command)),
+    );
+    for check in ["crontab check", "jobs --check --crontab"] {
+        let said = ask(store, check);
+        assert_eq!((said.code(), &*said.stderr), (0, ""));
+    }
+}
+
+#[test]
+fn a_schedule_in_quotes_is_named() {
+    let store = &Store::new();
+    for schedule in ["\"0 3 * * *\"", "'*/5 * * * *'", "'@daily'"] {
+        write(store, &job("a", schedule, "date"));
+        let said = ask(store, "crontab check");
+        assert!(
+            said.code() == 1 && said.stderr.contains("schedule is in quotes"),
+            "{said:?}"
+        );
+    }
+}
