@@ -54,7 +54,7 @@ pub(crate) async fn run(
         .iter_mut()
         .for_each(|job| args.overdue.apply(job));
     let is_sound = crontab.as_ref().is_none_or(|it| it.check(reporter));
-    let is_healthy = is_sound && found.is_healthy();
+    let is_healthy = is_sound && found.is_healthy(crontab.is_some() || !args.names.is_empty());
     if global.json {
         output::json(found.object(&store, is_healthy))?;
     } else {
@@ -162,9 +162,11 @@ impl Found {
         Ok(())
     }
 
-    /// A check of no job at all fails, as in the wrong store.
-    fn is_healthy(&self) -> bool {
-        self.jobs.len() + self.paused.len() + self.pending.len() > 0
+    /// A check of no job at all fails, as in the wrong store. A job without a record counts only if
+    /// it `is_named`, or a deploy's pause would hide an empty store.
+    fn is_healthy(&self, is_named: bool) -> bool {
+        let is_expected = is_named && self.paused.len() + self.pending.len() > 0;
+        (is_expected || !self.jobs.is_empty())
             && self.missing.is_empty()
             && self.damaged.is_empty()
             && self.jobs.iter().all(JobRecord::is_healthy)

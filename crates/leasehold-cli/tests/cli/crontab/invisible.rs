@@ -39,7 +39,7 @@ fn a_hidden_variable_that_repeats_its_value_stops_no_job() {
 fn a_hidden_setting_is_compared_with_the_environment_and_the_options() {
     let (store, other) = (&Store::new(), Store::new());
     let (url, line) = (store.url(), job("a", "@daily", "echo ran"));
-    let text = format!("CRON_TZ=UTC\n\u{feff}LEASEHOLD_URL={url}\n{line}");
+    let text = format!("CRON_TZ=UTC\nHOME=/\n\u{feff}LEASEHOLD_URL={url}\n{line}");
     fs::write(store.path().join(FILE), text).unwrap();
     let with_url = |arguments: &str, url: &str| {
         let mut command = command(store, arguments);
@@ -86,7 +86,7 @@ fn a_hidden_change_of_zone_stops_only_the_jobs_in_that_zone() {
         let said = ask(store, "crontab check --json");
         let report = said.json();
         assert!(
-            said.code() == 1 && report["errors"][0]["line"] == 3,
+            said.code() == 1 && report["errors"][0]["line"] == 4,
             "{said:?}"
         );
         assert_eq!(report["jobs"][0]["name"], "b", "{said:?}");

@@ -35,6 +35,7 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
         .replace("redis://locks.internal", &store.url());
     // `check` looks for the programs.
     let sample = sample.replace("\nPATH=", "\nPATH=.:");
+    let sample = sample.replace("HOME=/srv/app", "HOME=.");
     fs::write(store.path().join("pg_dump"), "").unwrap();
     fs::write(store.path().join(FILE), &sample).unwrap();
     let said = ask(store, "crontab check");

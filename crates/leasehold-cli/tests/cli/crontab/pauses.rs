@@ -333,7 +333,7 @@ fn the_documented_deploy_leaves_the_pause_of_somebody_else() {
         assert_eq!(check(store)[1], json!(["a"]));
         assert_eq!(store.status("a")["pause"], before);
         // A pause is no record, so it must not hide an empty store from a monitor.
-        assert_eq!(store.ask(["jobs", "--check"]).code(), 0);
+        assert_eq!(store.ask(["jobs", "--check"]).code(), 1);
     }
 }
 

@@ -97,7 +97,7 @@ fn once_prints_the_output_and_fails_for_a_job_or_an_invalid_line() {
     let mail = ("out\n", "err\nerror: a: failed (status 3)\n");
     assert_eq!((&*failed.stdout, &*failed.stderr), mail);
     assert!(
-        invalid.stdout == "named\n" && invalid.stderr.contains("app.cron:3: the job has no name")
+        invalid.stdout == "named\n" && invalid.stderr.contains("app.cron:4: the job has no name")
     );
     assert!(
         unstarted.stderr.contains("cannot run /missing"),
@@ -186,7 +186,7 @@ fn the_foreground_logs_each_line_with_its_jobs_name_and_rereads_the_file() {
 
     write(store, "@daily unnamed");
     wait_until("the error", || {
-        runner.stderr().contains("app.cron:3: the job has no name")
+        runner.stderr().contains("app.cron:4: the job has no name")
     });
     write(store, "LEASEHOLD_URL=file:other");
     wait_until("the refusal", || {

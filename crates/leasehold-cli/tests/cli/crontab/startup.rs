@@ -105,7 +105,7 @@ fn check_and_the_runner_report_exactly_the_graces_that_a_call_refuses() {
     }
     let runner = Running::start(&mut command(store, "crontab run"));
     wait_until("the error", || {
-        runner.stderr().contains("app.cron:4: a grace of")
+        runner.stderr().contains("app.cron:5: a grace of")
     });
 }
 
@@ -118,7 +118,7 @@ fn without_a_store_check_only_warns_of_a_grace_that_would_fit_a_bucket() {
             "* * * * *",
             "true",
         );
-        fs::write(store.path().join(FILE), line).unwrap();
+        fs::write(store.path().join(FILE), format!("HOME=/\n{line}")).unwrap();
         let said = ask(store, "crontab check");
         assert!(
             said.code() == status && said.stderr.contains("a grace of"),
