@@ -145,8 +145,9 @@ test('the examples for Prometheus and OpenTelemetry record each event', async ()
     const reader = new sdk.MetricReader()
     metrics.setGlobalMeterProvider(new sdk.MeterProvider({ readers: [reader] }))
     ${use(telemetry)} const [scope] = (await reader.collect()).resourceMetrics.scopeMetrics
-    for (const it of scope.metrics[0].dataPoints) console.log(it.attributes.kind, it.value.count)`)
-  assert.equal(collected, 'acquired 1\nreleased 1\n')
+    for (const { attributes, value } of scope.metrics[0].dataPoints)
+      console.log(attributes.kind, value.count, value.buckets.boundaries[0])`)
+  assert.equal(collected, 'acquired 1 0.001\nreleased 1 0.001\n')
 })
 
 test('redlock and Leasehold exclude each other under one prefix', async (t) => {

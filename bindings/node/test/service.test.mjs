@@ -1,8 +1,9 @@
 // Runs the samples of docs/service.md as one server. Those for metrics are in consumers.test.mjs.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { get } from 'node:http'
+import { Agent, get } from 'node:http'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { connect } from 'leasehold'
@@ -12,12 +13,12 @@ const page = readFileSync('../../docs/service.md', 'utf8')
 const [shutdown, handler] = page.match(/(?<=```js\n).*?(?=```)/gs)
 
 /** Starts a server whose export lasts until the test sends a line. */
-async function start(t) {
+async function start(t, wait = '1m') {
   const source = `
     import { once } from 'node:events'
     import { createServer } from 'node:http'
     import { connect } from 'leasehold'
-    const locks = connect('${redis}', { prefix: 'service:', ttl: '10m' })
+    const locks = connect('${redis}', { prefix: 'service:', ttl: '10m', wait: '${wait}' })
     async function buildExport() {
       console.log('exporting')
       await once(process.stdin, 'data')
@@ -36,7 +37,7 @@ async function start(t) {
   const lines = createInterface(ended.child.stdout)[Symbol.asyncIterator]()
   const line = async () => (await lines.next()).value
   const port = await line()
-  const request = () => get({ host: '127.0.0.1', port, agent: false }).on('error', () => {})
+  const request = (agent = false) => get({ host: '127.0.0.1', port, agent }).on('error', () => {})
   return { child: ended.child, ended, line, locks, request }
 }
 
@@ -53,6 +54,30 @@ test('a request that the user has closed leaves the queue, and does no work', as
   assert.equal(await line(), 'exporting')
   child.stdin.write('\n')
   await until(() => isFree(locks, 'exports/7'))
+})
+
+test('a busy lock gets the status 409, and the server goes on', async (t) => {
+  const { locks, request } = await start(t, '0s')
+  await locks.lock('exports/7').run(async () => {
+    for (const _ of [1, 2]) assert.equal((await once(request(), 'response'))[0].statusCode, 409)
+  })
+})
+
+test('a connection that stays busy does not block the shutdown', unixOnly, async (t) => {
+  const { child, ended, line, request } = await start(t)
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  t.after(() => agent.destroy())
+  const [first, second] = [request(agent), request(agent)]
+  first.on('response', (response) => response.resume())
+  assert.equal(await line(), 'exporting')
+  child.kill()
+  assert.equal(await line(), 'stopping')
+  child.stdin.write('\n')
+  assert.deepEqual([await line(), await line()], ['exported', 'exporting'])
+  child.stdin.write('\n')
+  const [response] = await once(second, 'response')
+  assert.equal(response.resume().headers.connection, 'close')
+  await ended
 })
 
 test('SIGTERM waits for the work of a request that was closed', unixOnly, async (t) => {

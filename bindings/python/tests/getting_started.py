@@ -98,8 +98,8 @@ class GettingStarted(unittest.TestCase):
     def stores(self):
         """Points both terminals at each store in turn."""
         [servers] = blocks("Use a server")
-        servers = re.sub("redis://.*", os.environ["LEASEHOLD_TEST_URL"], servers)
-        servers = re.sub("postgres://.*", os.environ["LEASEHOLD_TEST_POSTGRES"], servers)
+        servers = re.sub("redis://[^']*", os.environ["LEASEHOLD_TEST_URL"], servers)
+        servers = re.sub("postgres://[^']*", os.environ["LEASEHOLD_TEST_POSTGRES"], servers)
         for export in ["; ".join(self.setup.splitlines()), *servers.splitlines()]:
             for terminal in self.terminals.values():
                 terminal.run(export)

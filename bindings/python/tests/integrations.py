@@ -72,3 +72,4 @@ class Metrics(Case):
         (metric,) = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
         points = [(it.attributes["kind"], it.count) for it in metric.data.data_points]
         self.assertCountEqual(points, [("acquired", 1), ("released", 1)])
+        self.assertEqual(metric.data.data_points[0].explicit_bounds[0], 0.001)

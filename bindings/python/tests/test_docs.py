@@ -139,3 +139,12 @@ asyncio.run(main())
         for locks, status in ((self.locks, 200), (down, 503)):
             exec(self.sample("store_status"), names := {"leasehold": leasehold, "locks": locks})
             self.assertEqual(names["store_status"](), status)
+
+    def test_the_health_check_passes_a_busy_lock_and_fails_on_a_full_store(self) -> None:
+        exec(self.sample("store_status"), names := {"leasehold": leasehold, "locks": self.locks})
+        with self.locks.lock("health"):
+            self.assertEqual(names["store_status"](), 200)
+        server = self.enterContext(redis.Redis.from_url(REDIS))
+        self.addCleanup(server.config_set, "maxmemory", 0)
+        server.config_set("maxmemory", 1)
+        self.assertEqual(names["store_status"](), 503)
