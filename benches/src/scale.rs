@@ -49,7 +49,7 @@ async fn renewals(url: &str) -> Result<Duration> {
         renewals.push(take(&store, &client, Name::new(format!("renewed-{number}"))?).await?);
     }
     let ours = async || {
-        let renewed = store.renew(&renewals).await;
+        let renewed = store.renew(&renewals).await.answers;
         let is_renewed = |it: &Result<Renewed, _>| matches!(it, Ok(Renewed::Renewed(_)));
         ensure!(renewed.iter().all(is_renewed), "not renewed");
         Ok(())

@@ -23,6 +23,7 @@ use leasehold::{
     random::Random,
 };
 use leasehold_core::Label;
+use leasehold_testkit::scan_all;
 use tokio::time::{Instant, sleep, timeout};
 
 mod changes;
@@ -372,8 +373,8 @@ impl Pair {
                 .map(|answer: Result<_, leasehold::backend::Failure>| answer.unwrap())
                 .collect()
         };
-        let memory = answers(self.memory.renew(&one).await);
-        let redis = answers(self.redis.renew(&other).await);
+        let memory = answers(self.memory.renew(&one).await.answers);
+        let redis = answers(self.redis.renew(&other).await.answers);
         self.same(&memory, &redis);
     }
 
@@ -437,8 +438,8 @@ impl Pair {
     }
 
     async fn list(&mut self) {
-        let memory = self.memory.list("", None).await.unwrap().entries;
-        let redis = self.redis.list("", None).await.unwrap().entries;
+        let memory = scan_all(&self.memory, "").await.unwrap();
+        let redis = scan_all(&self.redis, "").await.unwrap();
         let names = |list: &[Status]| -> Vec<String> {
             // Those that only wait, for a lease that has just ended, are found by one of the two.
             let held = list.iter().filter(|it| !it.holders.is_empty());

@@ -21,6 +21,7 @@ use leasehold::{
 use leasehold_core::{Label, Mode, Name, Owner, Request, Ttl, Wait};
 use leasehold_testkit::{
     checker::Expect,
+    scan_all,
     sim::{self, Event, Faults, Lives, Mutant, Outcome, Plan, Setting, Stage, Weather, dice::Dice},
 };
 use tokio::{sync::oneshot, task::JoinSet, time::sleep};
@@ -226,7 +227,7 @@ impl Stage for Archive {
         if self.shelf.server.loses_commits {
             let _ = judge.ping().await;
         }
-        let look = async || judge.list("", None).await.unwrap().entries;
+        let look = async || scan_all(&judge, "").await.unwrap();
         look().await;
         sleep(self.setting.plan.longest() + LONGEST_PATIENCE).await;
         let found = look().await.into_iter();

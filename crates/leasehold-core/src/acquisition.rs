@@ -78,6 +78,8 @@ pub struct Terms {
     pub waits: bool,
     /// When to stop waiting.
     pub give_up: Instant,
+    /// Until when the first attempt may back off from concurrent writes.
+    pub backoff_deadline: Instant,
     /// Whether the lease is going to be renewed. One that is not is had for its whole TTL from the
     /// beginning.
     pub renews: bool,
@@ -162,9 +164,11 @@ impl Acquisition {
             self.sent.pop_front();
         }
         self.sent.push_back((seq, now));
-        self.terms
-            .waits
-            .then(|| Wait::new(seq, self.ticket, patience(self.terms.ttl)))
+        self.terms.waits.then(|| Wait {
+            give_up: self.terms.give_up,
+            backoff_deadline: self.terms.backoff_deadline,
+            ..Wait::new(seq, self.ticket, patience(self.terms.ttl))
+        })
     }
 
     /// [`call`](Self::call) for `request`. If the store `keeps_holds`, a waiter queues without its

@@ -48,13 +48,14 @@ pub struct Wait {
     pub ticket: Option<u64>,
     /// How long the waiter counts as alive when it is not heard from.
     pub patience: Duration,
-    /// When the wait ends, on the client's clock. Only the register store sets and reads it.
-    #[doc(hidden)]
+    /// When the wait ends, on the client's clock.
     pub give_up: Instant,
+    /// Until when the first attempt can afford to back off from a crowd of concurrent writes.
+    pub backoff_deadline: Instant,
 }
 
 impl Wait {
-    /// A waiter's attempt number `seq`.
+    /// A waiter's attempt number `seq`, in a wait without a limit.
     #[must_use]
     pub const fn new(seq: u32, ticket: Option<u64>, patience: Duration) -> Self {
         Self {
@@ -62,6 +63,7 @@ impl Wait {
             ticket,
             patience,
             give_up: Instant::MAX,
+            backoff_deadline: Instant::ORIGIN,
         }
     }
 }

@@ -26,3 +26,7 @@ pub mod pushes;
 pub mod servers;
 pub mod sim;
 pub mod spec;
+
+mod listing;
+
+pub use listing::scan_all;

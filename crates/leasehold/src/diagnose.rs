@@ -275,7 +275,15 @@ async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
         token,
         ttl,
     )];
-    let renewed = async { shared.backend.renew(&renewals).await.pop().transpose() };
+    let renewed = async {
+        shared
+            .backend
+            .renew(&renewals)
+            .await
+            .answers
+            .pop()
+            .transpose()
+    };
     let renewed = client.bounded(renewed, "renew").await?;
     let released = shared.backend.release(name, &stranger, None);
     let released = client.bounded(released, "release").await?;

@@ -121,6 +121,7 @@ impl Register {
                 drift: self.drift,
                 waits: !self.tries,
                 give_up: Instant::MAX,
+                backoff_deadline: Instant::ORIGIN,
                 renews: true,
                 fresh_owners: false,
             })));

@@ -7,7 +7,10 @@ use std::{
 };
 
 use leasehold::{
-    backend::{Backend, Capabilities, EVENT_BUFFER, Event, Events, Failure, Page, Status},
+    backend::{
+        Backend, Capabilities, Cursor, EVENT_BUFFER, Event, Events, Failure, Replies, ScanStep,
+        Status,
+    },
     clock::Clock,
 };
 use leasehold_core::{
@@ -140,15 +143,15 @@ impl<P: Protocol> Backend for Audited<P> {
         Ok(grants)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let call = self.store.link.begin_call();
-        let answers = self.store.renew(renewals).await;
-        for (renewal, answer) in renewals.iter().zip(&answers) {
-            if let Ok(answer) = answer {
-                self.auditor.renewed(renewal, call.clone(), *answer, false);
-            }
-        }
-        answers
+        let (replies, renewals) = (self.store.renew(renewals).await, renewals.to_vec());
+        replies.map(move |at, answer| {
+            answer.inspect(|it| {
+                self.auditor
+                    .renewed(&renewals[at], call.clone(), *it, false)
+            })
+        })
     }
 
     async fn release(
@@ -191,8 +194,8 @@ impl<P: Protocol> Backend for Audited<P> {
         self.store.inspect(name).await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.store.list(prefix, after).await
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.store.scan(prefix, cursor).await
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

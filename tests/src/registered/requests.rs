@@ -1,8 +1,11 @@
 //! The requests of the `Register` trait, and how a server with each profile executes them.
 
 use leasehold::backend::{
-    ClientId, Failure,
-    register::{Change, Claim, Claimed, Found, Listener, Pace, Register, Swap, Swapped, Written},
+    ClientId, Cursor, Failure,
+    register::{
+        Change, Claim, Claimed, Found, Listener, Pace, Register, ScannedKeys, Swap, Swapped,
+        Written,
+    },
 };
 
 use super::{Profile, Shelf, Way};
@@ -118,13 +121,14 @@ impl Register for Way {
         self.profile() != Profile::Bucket
     }
 
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
+    async fn scan(
+        &self,
+        prefix: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
         let values = self.shelf.values.lock().unwrap();
         let keys = values.values.keys().filter(|key| key.starts_with(prefix));
-        Ok(keys
-            .filter(|key| Some(key.as_str()) > after)
-            .cloned()
-            .collect())
+        Ok((keys.map(|key| (key.clone(), None)).collect(), None))
     }
 
     fn can_forget_holds(&self) -> bool {

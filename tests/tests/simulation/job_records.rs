@@ -18,8 +18,8 @@ use std::{
 use leasehold::{
     Client, ErrorKind, JobEnding, JobOutcome, JobRecord, OncePer,
     backend::{
-        Failure,
-        register::{Change, Found, Register, RegisterStore, Settings, Written},
+        Cursor, Failure,
+        register::{Change, Found, Register, RegisterStore, ScannedKeys, Settings, Written},
     },
     clock::Clock,
     random::Random,
@@ -98,8 +98,12 @@ impl Register for Link {
         Ok(Written::Done(vec![Some(next)]))
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 }
 

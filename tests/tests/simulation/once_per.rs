@@ -14,9 +14,9 @@ use std::{
 use leasehold::{
     Client, ErrorKind, JobCall, JobEnding, RunError,
     backend::{
-        Failure,
+        Cursor, Failure,
         memory::Memory,
-        register::{Change, Found, Register, RegisterStore, Settings, Written},
+        register::{Change, Found, Register, RegisterStore, ScannedKeys, Settings, Written},
     },
     clock::Clock,
     random::Random,
@@ -61,8 +61,12 @@ impl Register for Row {
         Ok(Written::Done(vec![Some(next)]))
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 }
 

@@ -11,7 +11,7 @@ use leasehold::{
     Client, Guard,
     backend::{
         AnyBackend, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Name, Owner,
-        Page, Released, Renewal, Renewed, Request, ScanStep, Status, health::Verdict,
+        Released, Renewal, Renewed, Replies, Request, ScanStep, Status, health::Verdict,
     },
 };
 use leasehold_testkit::{
@@ -55,8 +55,6 @@ async fn grows_linearly(kind: Kind) {
             lowest = (lowest.0.min(sent), lowest.1.min(received));
         }
         costs.push(lowest);
-        let wrapped = patient().build(Wrapper(backend().await));
-        assert_lists(&wrapped.unwrap(), size).await;
     }
     let [small, large] = [costs[0], costs[1]];
     // A small listing fills its batches better.
@@ -316,61 +314,44 @@ fn scans(server: &RedisServer) -> usize {
     calls.split(',').next().unwrap().parse().unwrap()
 }
 
-macro_rules! forward_required_methods {
-    () => {
-        fn capabilities(&self) -> Capabilities {
-            self.0.capabilities()
-        }
-        fn attach(&self, client: &ClientId) -> Events {
-            self.0.attach(client)
-        }
-        async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-            self.0.acquire(request).await
-        }
-        async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-            self.0.renew(renewals).await
-        }
-        async fn release(
-            &self,
-            name: &Name,
-            owner: &Owner,
-            min_hold: Option<Duration>,
-        ) -> Result<Released, Failure> {
-            self.0.release(name, owner, min_hold).await
-        }
-        async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-            self.0.detach(renewal).await
-        }
-        async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-            self.0.inspect(name).await
-        }
-        async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-            self.0.list(prefix, after).await
-        }
-        async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.0.force_release(name, observed).await
-        }
-        async fn ping(&self) -> Result<(), Failure> {
-            self.0.ping().await
-        }
-    };
-}
-
-/// A wrapper as written against version 0.1.4, which is listed in pages.
-#[derive(Debug)]
-struct Wrapper(AnyBackend);
-
-impl Backend for Wrapper {
-    forward_required_methods!();
-}
-
 /// Runs one step of a scan at a time. The client hedges a step that takes over a second, so the
 /// cost would otherwise depend on the machine's load.
 #[derive(Debug)]
 struct Unhedged(AnyBackend, Mutex<()>);
 
 impl Backend for Unhedged {
-    forward_required_methods!();
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+    fn attach(&self, client: &ClientId) -> Events {
+        self.0.attach(client)
+    }
+    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.0.acquire(request).await
+    }
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.0.renew(renewals).await
+    }
+    async fn release(
+        &self,
+        name: &Name,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<Released, Failure> {
+        self.0.release(name, owner, min_hold).await
+    }
+    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        self.0.detach(renewal).await
+    }
+    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        self.0.inspect(name).await
+    }
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.0.force_release(name, observed).await
+    }
+    async fn ping(&self) -> Result<(), Failure> {
+        self.0.ping().await
+    }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
         let _turn = self.1.lock().await;

@@ -6,7 +6,7 @@ use leasehold::{
     Client, ErrorKind,
     backend::{
         mysql::{Config, Mysql},
-        register::Register,
+        register::{Register, SweepRange},
     },
 };
 use leasehold_testkit::servers::MariadbServer;
@@ -47,7 +47,9 @@ async fn names_leave_nothing_behind_and_tokens_rise_in_their_next_life() {
     let old = "UPDATE leasehold_locks SET written = written - INTERVAL 1 HOUR, \
         token = IF(name = '7', ?, token)";
     sqlx::query(old).bind(ahead).execute(&pool).await.unwrap();
-    assert_eq!(store.register().silent().await.unwrap(), ["held"]);
+    store.register().purge().await.unwrap();
+    let stale = store.register().stale_keys(&SweepRange::default()).await;
+    assert_eq!(stale.unwrap().0, ["held"]);
     let rows = "SELECT count(*) FROM leasehold_locks WHERE name <> '~removed'";
     let rows: i64 = sqlx::query_scalar(rows).fetch_one(&pool).await.unwrap();
     assert_eq!(rows, 1);

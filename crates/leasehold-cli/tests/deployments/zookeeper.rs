@@ -97,7 +97,7 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     let begun = Instant::now();
     // A session from before gets the window too.
     loop {
-        let renewed = block_on(store.renew(&renewal));
+        let renewed = block_on(store.renew(&renewal)).answers;
         if let [Ok(Renewed::Renewed(ttl))] = renewed[..] {
             assert_eq!(ttl.get().as_secs(), 18);
             break;

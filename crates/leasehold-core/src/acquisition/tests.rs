@@ -15,6 +15,7 @@ fn acquisition(waits: bool, ttl: u64, give_up: u64) -> Acquisition {
         drift: Drift::DEFAULT,
         waits,
         give_up: at(give_up),
+        backoff_deadline: at(give_up / 4),
         renews: true,
         fresh_owners: false,
     })
@@ -187,6 +188,15 @@ fn where_an_owner_asks_once_each_attempt_has_a_new_one() {
     assert_eq!(waiter.call(at(201)).and_then(|wait| wait.ticket), Some(5));
     assert_eq!(waiter.give_up(), at(60_000));
     assert_eq!(waiter.woke(at(60_000)), Next::Stop(Stop::TimedOut));
+}
+
+#[test]
+fn an_attempt_carries_the_deadlines_of_its_wait() {
+    let wait = acquisition(true, 1_000, 8_000).call(at(0)).unwrap();
+    assert_eq!(
+        (wait.give_up, wait.backoff_deadline),
+        (at(8_000), at(2_000))
+    );
 }
 
 #[test]

@@ -146,6 +146,7 @@ impl<'a> Pursuit<'a> {
                 drift: Drift::DEFAULT,
                 waits: wait.is_some(),
                 give_up: Instant::MAX,
+                backoff_deadline: Instant::ORIGIN,
                 renews,
                 fresh_owners: false,
             };

@@ -165,14 +165,7 @@ pub async fn b04_a_lease_ends_by_itself(store: &Store) {
         assert!(begun.elapsed() < SOON, "still held");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert!(
-        peer.backend
-            .list("", None)
-            .await
-            .unwrap()
-            .entries
-            .is_empty()
-    );
+    assert!(crate::scan_all(&peer.backend, "").await.unwrap().is_empty());
 }
 
 /// An acquire that was dropped after any number of polls, and then withdrawn, leaves nothing: not

@@ -7,26 +7,12 @@ use leasehold::backend::{Backend, Status};
 use super::{Peer, SHORT, SOON, Store, peer::name};
 
 async fn list(peer: &Peer, prefix: &str) -> Vec<Status> {
-    let (mut entries, mut after) = (Vec::new(), None);
-    for _ in 0..10_000 {
-        let page = peer.backend.list(prefix, after.as_deref()).await.unwrap();
-        entries.extend(page.entries);
-        match page.next {
-            Some(next) => after = Some(next),
-            None => return entries,
-        }
-    }
-    panic!("the listing has no end")
+    crate::scan_all(&peer.backend, prefix).await.unwrap()
 }
 
 async fn names(peer: &Peer, prefix: &str) -> Vec<String> {
-    let mut names: Vec<_> = list(peer, prefix)
-        .await
-        .into_iter()
-        .map(|entry| entry.name)
-        .collect();
-    names.sort();
-    names
+    let entries = list(peer, prefix).await;
+    entries.into_iter().map(|entry| entry.name).collect()
 }
 
 /// Inspection and listing change nothing: not the holder, not its remaining time, not the queue.
@@ -106,8 +92,8 @@ pub async fn a_prefix_is_taken_literally(store: &Store) {
     assert!(names(&peer, "none").await.is_empty());
 }
 
-/// Every name that is held throughout is on exactly one page.
-pub async fn pages_miss_nothing_and_repeat_nothing(store: &Store) {
+/// Every name that is held throughout is found.
+pub async fn a_scan_of_several_steps_misses_nothing(store: &Store) {
     let peer = Peer::join(store).await;
     let mut held = BTreeMap::new();
     for index in 0..700 {
@@ -118,7 +104,7 @@ pub async fn pages_miss_nothing_and_repeat_nothing(store: &Store) {
     let listed = list(&peer, "page/").await;
     assert_eq!(listed.len(), held.len());
     for entry in listed {
-        let lease = held.remove(&entry.name).expect("each name once");
+        let lease = held.remove(&entry.name).expect("only names that are held");
         assert_eq!(entry.holders.len(), 1);
         assert_eq!(entry.holders[0].value, lease.owner.as_str());
         assert_eq!(entry.holders[0].token, Some(lease.grant.token));

@@ -68,7 +68,7 @@ pub async fn every_allowed_name_works(store: &Store) {
         let status = other.status(&text).await;
         assert_eq!(status.name, text);
         assert_eq!(status.holders[0].value, lease.owner.as_str());
-        let listed = other.backend.list(&text, None).await.unwrap().entries;
+        let listed = crate::scan_all(&other.backend, &text).await.unwrap();
         assert!(
             listed.iter().any(|entry| entry.name == text),
             "{text:?} is not listed"
@@ -87,7 +87,7 @@ pub async fn different_names_are_different_locks(store: &Store) {
     let mut expected = odd_names();
     let (mut listed, mut after) = (Vec::new(), None);
     loop {
-        let page = peer.backend.list("", after.as_deref()).await.unwrap();
+        let page = peer.backend.scan("", after.as_ref()).await.unwrap();
         listed.extend(page.entries.into_iter().map(|entry| entry.name));
         after = page.next;
         if after.is_none() {

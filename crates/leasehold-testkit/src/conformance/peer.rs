@@ -203,7 +203,7 @@ impl Peer {
 
     /// Renews one lease to `ttl`.
     pub async fn renew(&self, lease: &Lease, ttl: Duration) -> Renewed {
-        let answers = self.backend.renew(&[lease.renewal(ttl)]).await;
+        let answers = self.backend.renew(&[lease.renewal(ttl)]).await.answers;
         let [answer] = &answers[..] else {
             panic!("one renewal, {} answers", answers.len())
         };

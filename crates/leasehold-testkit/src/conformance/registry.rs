@@ -108,7 +108,7 @@ register! {
         an_unknown_name_is_free
         waiters_are_in_order
         a_prefix_is_taken_literally
-        pages_miss_nothing_and_repeat_nothing
+        a_scan_of_several_steps_misses_nothing
         free_names_are_not_listed
     }
     force {

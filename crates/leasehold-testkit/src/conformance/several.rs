@@ -53,12 +53,9 @@ pub async fn all_are_taken_or_none(store: &Store) {
         other.release(request.name.as_str(), &request.owner).await;
     }
     assert!(
-        other
-            .backend
-            .list("{several}/", None)
+        crate::scan_all(&other.backend, "{several}/")
             .await
             .unwrap()
-            .entries
             .is_empty()
     );
 }

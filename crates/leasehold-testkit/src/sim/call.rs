@@ -32,7 +32,7 @@ impl AsyncCall<Result<Attempt, Failure>> for Acquire {
 
 impl AsyncCall<Vec<Result<Renewed, Failure>>> for Renew {
     async fn execute(&self, store: &Memory) -> Vec<Result<Renewed, Failure>> {
-        store.renew(&self.0).await
+        store.renew(&self.0).await.answers
     }
 }
 

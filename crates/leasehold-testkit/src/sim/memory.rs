@@ -1,6 +1,6 @@
 //! The memory store behind a faulty wire.
 
-use leasehold::backend::{Backend, memory::Memory};
+use leasehold::backend::memory::Memory;
 
 use super::{
     plan::Event,
@@ -52,7 +52,7 @@ impl Stage for SimNetwork {
     }
 
     async fn left(&self) -> Vec<(String, String)> {
-        let entries = self.store.list("", None).await.unwrap().entries;
+        let entries = crate::scan_all(&self.store, "").await.unwrap();
         let found = entries.into_iter();
         found
             .map(|entry| {

@@ -36,14 +36,6 @@ macro_rules! pass_on {
             self.$store.inspect(name).await
         }
 
-        async fn list(
-            &self,
-            prefix: &str,
-            after: Option<&str>,
-        ) -> Result<leasehold::backend::Page, Failure> {
-            self.$store.list(prefix, after).await
-        }
-
         async fn scan(
             &self,
             prefix: &str,

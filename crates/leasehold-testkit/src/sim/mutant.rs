@@ -104,14 +104,15 @@ impl<B: Backend> Backend for Mutated<B> {
             let mut last = self.last.lock().unwrap();
             last.insert(request.owner.clone(), wait.seq);
         }
-        if let Some(wait) = request.wait.filter(|wait| wait.seq > 0)
+        if let Some(mut wait) = request.wait.filter(|wait| wait.seq > 0)
             && self.is(Mutant::LosesItsPlace)
         {
             // Nobody is to notice.
             let left = self.wire.way.release(&request.name, &request.owner, None);
             let _ = left.await;
             let mut anew = request.clone();
-            anew.wait = Some(leasehold::backend::Wait::new(wait.seq, None, wait.patience));
+            wait.ticket = None;
+            anew.wait = Some(wait);
             return self.wire.acquire(&anew).await;
         }
         let mut answer = self.wire.acquire(request).await?;
@@ -131,30 +132,22 @@ impl<B: Backend> Backend for Mutated<B> {
         Ok(answer)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         if self.is(Mutant::NeverRenews) {
-            return vec![Err(Failure::unavailable("never renewed")); renewals.len()];
+            return vec![Err(Failure::unavailable("never renewed")); renewals.len()].into();
         }
         let sent = self.clock.now();
-        let mut answers = self.wire.renew(renewals).await;
-        for (answer, renewal) in answers.iter_mut().zip(renewals) {
-            self.held
-                .lock()
-                .unwrap()
-                .insert(renewal.owner.clone(), renewal.clone());
-            match answer {
-                Ok(Renewed::Renewed(ttl)) if self.is(Mutant::DeadlineFromReply) => {
-                    *ttl = self.counted_from_now(sent, *ttl);
-                }
-                Ok(lost) if self.is(Mutant::IgnoresLoss) => *lost = Renewed::Renewed(renewal.ttl),
-                _ => {}
+        let replies = self.wire.renew(renewals).await;
+        let owned = renewals.iter().map(|it| (it.owner.clone(), it.clone()));
+        self.held.lock().unwrap().extend(owned);
+        let ttls = Vec::from_iter(renewals.iter().map(|it| it.ttl));
+        replies.map(move |at, answer| match answer {
+            Ok(Renewed::Renewed(ttl)) if self.is(Mutant::DeadlineFromReply) => {
+                Ok(Renewed::Renewed(self.counted_from_now(sent, ttl)))
             }
-        }
-        answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.renew(renewals).await.into()
+            Ok(_) if self.is(Mutant::IgnoresLoss) => Ok(Renewed::Renewed(ttls[at])),
+            answer => answer,
+        })
     }
 
     async fn release(

@@ -131,19 +131,15 @@ impl<B: Backend> Backend for Noted<B> {
         answer
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         for renewal in renewals {
             self.sends(&renewal.owner, renewal.into());
         }
-        let answers = self.way.renew(renewals).await;
-        for (renewal, answer) in renewals.iter().zip(&answers) {
-            self.hears(&renewal.owner, answer.into());
-        }
-        answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.renew(renewals).await.into()
+        let owners = Vec::from_iter(renewals.iter().map(|it| it.owner.clone()));
+        self.way.renew(renewals).await.map(move |at, answer| {
+            self.hears(&owners[at], (&answer).into());
+            answer
+        })
     }
 
     async fn release(

@@ -175,16 +175,12 @@ impl Backend for Wire {
         self.carry(&[&request.owner], call, false).await?
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let owners: Vec<&Owner> = renewals.iter().map(|renewal| &renewal.owner).collect();
         match self.carry(&owners, Renew(renewals.to_vec()), true).await {
-            Ok(answers) => answers,
-            Err(failure) => vec![Err(failure); renewals.len()],
+            Ok(answers) => answers.into(),
+            Err(failure) => vec![Err(failure); renewals.len()].into(),
         }
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.renew(renewals).await.into()
     }
 
     async fn release(

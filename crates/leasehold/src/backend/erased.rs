@@ -8,8 +8,8 @@ use tokio::runtime::Handle;
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
-    HandOff, Holder, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep,
-    Status, common::activity::InUse,
+    HandOff, Holder, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -19,8 +19,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn capabilities(&self) -> Capabilities;
     fn attach(&self, client: &ClientId) -> Events;
     fn acquire<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Attempt, Failure>>;
-    fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>>;
-    fn renew_in_parts<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>>;
+    fn renew<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>>;
     fn release<'a>(
         &'a self,
         name: &'a Name,
@@ -39,11 +38,6 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
         note: Option<&'a str>,
     ) -> Reply<'a, Result<Renewed, Failure>>;
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>>;
-    fn list<'a>(
-        &'a self,
-        prefix: &'a str,
-        after: Option<&'a str>,
-    ) -> Reply<'a, Result<Page, Failure>>;
     fn scan<'a>(
         &'a self,
         prefix: &'a str,
@@ -83,11 +77,8 @@ impl<B: Backend> ErasedBackend for B {
     fn acquire<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Attempt, Failure>> {
         tracked(self, move || Backend::acquire(self, request))
     }
-    fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
+    fn renew<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>> {
         tracked(self, move || Backend::renew(self, renewals))
-    }
-    fn renew_in_parts<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>> {
-        tracked(self, move || Backend::renew_in_parts(self, renewals))
     }
     fn release<'a>(
         &'a self,
@@ -118,13 +109,6 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
         tracked(self, move || Backend::inspect(self, name))
-    }
-    fn list<'a>(
-        &'a self,
-        prefix: &'a str,
-        after: Option<&'a str>,
-    ) -> Reply<'a, Result<Page, Failure>> {
-        tracked(self, move || Backend::list(self, prefix, after))
     }
     fn scan<'a>(
         &'a self,
@@ -218,11 +202,8 @@ impl Backend for AnyBackend {
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
         self.0.acquire(request).await
     }
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         self.0.renew(renewals).await
-    }
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.0.renew_in_parts(renewals).await
     }
     async fn release(
         &self,
@@ -246,9 +227,6 @@ impl Backend for AnyBackend {
     }
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         self.0.inspect(name).await
-    }
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.0.list(prefix, after).await
     }
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
         self.0.scan(prefix, cursor).await

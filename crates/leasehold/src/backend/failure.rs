@@ -4,7 +4,6 @@ use std::{error::Error as StdError, fmt, sync::Arc};
 
 use leasehold_core::Instant;
 
-use super::Page;
 use crate::error::ErrorKind;
 
 /// Whether a request that failed can have had an effect.
@@ -28,7 +27,6 @@ struct Cause {
     message: String,
     hint: Option<String>,
     grace_end: Option<Instant>,
-    partial: Option<Page>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -42,7 +40,6 @@ impl Failure {
             message: message.into(),
             hint: None,
             grace_end: None,
-            partial: None,
             source: None,
         }))
     }
@@ -165,16 +162,6 @@ impl Failure {
             "a background task of the store panicked",
         )
         .with_hint("reconnect, and report the panic as a bug")
-    }
-
-    /// The same failure of a listing, with what the available part of the store has.
-    pub(crate) fn with_partial(mut self, page: Page) -> Self {
-        self.0.partial = Some(page);
-        self
-    }
-
-    pub(crate) fn take_partial(&mut self) -> Option<Page> {
-        self.0.partial.take()
     }
 
     pub(crate) fn source(&self) -> Option<Arc<dyn StdError + Send + Sync>> {

@@ -50,10 +50,6 @@ pub(crate) struct Context {
     pub(crate) is_repeat: bool,
     /// It is not urgent despite its lifetime, because no lease depends on it.
     pub(crate) is_background: bool,
-    /// Until when an acquire can afford to back off from a crowd of concurrent writes.
-    pub(crate) backoff_deadline: Option<Instant>,
-    /// When an acquire stops waiting.
-    pub(crate) give_up: Option<Instant>,
     /// When a release stops waiting for a reconnect. If it were cancelled, it would count as sent.
     #[cfg_attr(not(feature = "redis"), allow(dead_code))]
     pub(crate) send_by: Option<Instant>,
@@ -72,14 +68,6 @@ impl Context {
         let lifetime = Some(lifetime);
         Self {
             lifetime,
-            ..Self::current()
-        }
-    }
-
-    /// The current one, for an acquire that can back off until `deadline`.
-    pub(crate) fn backing_off_until(deadline: Instant) -> Self {
-        Self {
-            backoff_deadline: Some(deadline),
             ..Self::current()
         }
     }

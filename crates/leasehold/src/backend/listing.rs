@@ -2,27 +2,9 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::{Backend, Failure, Status};
+use super::{Failure, Status};
 
-/// Part of a listing.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Page {
-    /// The names of this page with what is known of them.
-    pub entries: Vec<Status>,
-    /// What to pass for the next page; `None` on the last.
-    pub next: Option<String>,
-}
-
-impl Page {
-    /// A page.
-    #[must_use]
-    pub const fn new(entries: Vec<Status>, next: Option<String>) -> Self {
-        Self { entries, next }
-    }
-}
-
-/// The result of one step of a [scan](Backend::scan).
+/// The result of one step of a [scan](super::Backend::scan).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ScanStep {
@@ -49,7 +31,7 @@ impl ScanStep {
     }
 }
 
-/// Where a [scan](Backend::scan) continues. Only the store that made it reads it.
+/// Where a [scan](super::Backend::scan) continues. Only the store that made it reads it.
 ///
 /// A `String` must stay valid across reconnects. Any other value may be bound to a connection: if
 /// its step fails with a transient error, the client restarts the scan once.
@@ -88,25 +70,4 @@ impl fmt::Debug for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cursor").finish_non_exhaustive()
     }
-}
-
-/// A page of [`Backend::list`] as a step of a scan.
-pub(super) async fn paged(
-    backend: &(impl Backend + ?Sized),
-    prefix: &str,
-    cursor: Option<&Cursor>,
-) -> Result<ScanStep, Failure> {
-    let (page, missing) = match backend.list(prefix, Cursor::text(cursor)?).await {
-        Ok(page) => (page, None),
-        Err(mut failure) => match failure.take_partial() {
-            Some(page) => (page, Some(failure)),
-            None => return Err(failure),
-        },
-    };
-    Ok(ScanStep {
-        entries: page.entries,
-        next: page.next.map(Cursor::new),
-        missing,
-        free: 0,
-    })
 }

@@ -26,10 +26,11 @@ pub use self::{
     erased::AnyBackend,
     failure::{Failure, Sent},
     health::Finding,
-    listing::{Cursor, Page, ScanStep},
+    listing::{Cursor, ScanStep},
+    replies::Replies,
 };
 #[doc(hidden)]
-pub use self::{common::activity::Activity, hand_off::HandOff, replies::Replies};
+pub use self::{common::activity::Activity, hand_off::HandOff};
 pub(crate) use self::{
     common::address::with_password,
     erased::{ErasedBackend, Reply},
@@ -125,17 +126,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// - a lease that another client detached is bound to this process again, where the store binds
     ///   leases to processes, and its events reach the clients of this process
     /// - a batch costs far fewer requests than it has items
-    fn renew(
-        &self,
-        renewals: &[Renewal],
-    ) -> impl Future<Output = Vec<Result<Renewed, Failure>>> + Send;
-
-    /// [`renew`](Self::renew), with the replies that it has stopped waiting for. They do not pass a
-    /// wrapper that leaves this out, so they cannot bypass its checks.
-    #[doc(hidden)]
-    fn renew_in_parts(&self, renewals: &[Renewal]) -> impl Future<Output = Replies<'_>> + Send {
-        async { self.renew(renewals).await.into() }
-    }
+    /// - a slow name may be answered late, so that it does not hold back the others
+    fn renew(&self, renewals: &[Renewal]) -> impl Future<Output = Replies<'_>> + Send;
 
     /// Gives up whatever `owner` has of `name`: the lock, a place in the queue, or both.
     ///
@@ -207,30 +199,19 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Behaviour: changes nothing in the store.
     fn inspect(&self, name: &Name) -> impl Future<Output = Result<Status, Failure>> + Send;
 
-    /// The names that begin with `prefix` and are held or waited for, in pages.
+    /// One step of a pass over the names that begin with `prefix` and are held or waited for.
     ///
     /// Behaviour:
     /// - `prefix` is taken literally
-    /// - a name that is held from the first page to the last is on exactly one of them
+    /// - a name that is held from the first step to the last is found, in any order and perhaps
+    ///   more than once
+    /// - a step does a bounded amount of work, and may be repeated with the same `cursor`
     /// - changes nothing in the store
-    fn list(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-    ) -> impl Future<Output = Result<Page, Failure>> + Send;
-
-    /// One step of a pass over the names of [`list`](Self::list); by default, a page. Clients list
-    /// by this, so a store whose pages each cost a whole pass implements it.
-    ///
-    /// Behaviour: as `list`, but names come in any order and may repeat. A step does a bounded amount
-    /// of work, and may be repeated with the same `cursor`.
     fn scan(
         &self,
         prefix: &str,
         cursor: Option<&Cursor>,
-    ) -> impl Future<Output = Result<ScanStep, Failure>> + Send {
-        listing::paged(self, prefix, cursor)
-    }
+    ) -> impl Future<Output = Result<ScanStep, Failure>> + Send;
 
     /// Tells the holder whose owner value is `observed` that it is to let go, by the event of a
     /// forced release, and leaves its lease as it is. `false` if nobody was told: it does not hold,

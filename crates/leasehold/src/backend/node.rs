@@ -10,7 +10,7 @@ use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-use super::{Cursor, Failure, Finding, Page};
+use super::{Cursor, Failure, Finding};
 
 /// What a method of this interface gives.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -59,11 +59,17 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
     /// Reads the mark, and writes one as `how` says.
     fn greet<'a>(&'a self, how: Greeting<'a>) -> Reply<'a, Result<Mark, Failure>>;
 
-    /// Sees to it that releases of `name` are told, from when this is answered.
-    fn listen<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<(), Failure>>;
+    /// Subscribes to the releases of the request's lock, and to the turns of its client. `false` if
+    /// no turns will be reported, so that the waiter has to race for each release.
+    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>>;
 
     /// Gives the lock to an owner that has not asked here before, or says who has it.
-    fn vote<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Vote, Failure>>;
+    /// A request that waits also takes part in the advisory queue, as `how` says.
+    fn vote<'a>(
+        &'a self,
+        request: &'a Request,
+        how: Queueing,
+    ) -> Reply<'a, Result<(Vote, QueueState), Failure>>;
 
     /// Raises the counter to the renewal's fencing token; `false` if its owner does not hold.
     fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>>;
@@ -76,35 +82,29 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
         replant: bool,
     ) -> Reply<'a, Vec<Result<Renewed, Failure>>>;
 
-    /// Takes the lock from its owner, whatever the mark is, and tells those that listen if `tell`.
-    fn leave<'a>(
+    /// Takes the lock from its owner, whatever the mark is.
+    fn release<'a>(
         &'a self,
         name: &'a Name,
         owner: &'a Owner,
-        tell: bool,
+        notify: Notify,
     ) -> Reply<'a, Result<Released, Failure>>;
+
+    /// Removes a place of the owner's client, and passes its turn on. It releases no lock.
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()>;
 
     /// Who holds `name` here.
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>>;
 
-    /// The names that begin with `prefix` and are held here, in pages, in order.
-    fn list<'a>(
+    /// The next names that begin with `prefix`, in any order. They may repeat.
+    fn scan<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<&'a str>,
-    ) -> Reply<'a, Result<Page, Failure>>;
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<Names, Failure>>;
 
-    /// What lists the server in bounded steps. Without it, clients call [`list`](Self::list).
-    #[doc(hidden)]
-    fn scanner(&self) -> Option<&dyn Scanner> {
-        None
-    }
-
-    /// The server's advisory queues. Without them, waiters race for each release.
-    #[doc(hidden)]
-    fn queue(&self) -> Option<&dyn Queue> {
-        None
-    }
+    /// Those of `names` that are held here.
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>>;
 
     /// What the server says of itself that can cost a lock.
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
@@ -120,52 +120,27 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
 }
 
 /// Some names, and where their scan continues unless it has ended.
-type Names = (Vec<Name>, Option<Cursor>);
+pub type Names = (Vec<Name>, Option<Cursor>);
 
-/// Lists the server of a [`Session`] in bounded steps.
-#[doc(hidden)]
-pub trait Scanner: Send + Sync {
-    /// The next names that begin with `prefix`, in any order. They may repeat.
-    fn names<'a>(
-        &'a self,
-        prefix: &'a str,
-        cursor: Option<&'a Cursor>,
-    ) -> Reply<'a, Result<Names, Failure>>;
-
-    /// Those of `names` that are held here.
-    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>>;
-}
-
-/// The requests of a [`Session`] that also keep a queue for each lock. A release reserves the lock
-/// briefly for the first waiter.
-#[doc(hidden)]
-pub trait Queue: Send + Sync {
-    /// [`Session::listen`], also for the turns of the request's client; `false` if that is denied.
-    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>>;
-
-    /// [`Session::vote`] for a call that waits.
-    fn vote<'a>(
-        &'a self,
-        request: &'a Request,
-        how: Queueing,
-    ) -> Reply<'a, Result<(Vote, QueueState), Failure>>;
-
-    /// [`Session::leave`], which also removes the place with this `ticket`. The next waiter votes
-    /// after the `delay`.
-    fn release<'a>(
-        &'a self,
-        name: &'a Name,
-        owner: &'a Owner,
+/// Which waiters a release wakes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums)] // a node that ignored one would be wrong
+pub enum Notify {
+    /// None.
+    Nobody,
+    /// All that listen.
+    All,
+    /// The first in the advisory queue, for which the lock is briefly reserved. A node without a
+    /// queue wakes all.
+    Next {
+        /// The releaser's own place, which is removed.
         ticket: Option<u64>,
+        /// After how long that waiter votes.
         delay: Duration,
-    ) -> Reply<'a, Result<Released, Failure>>;
-
-    /// Removes a place of the owner's client, and passes its turn on. It releases no lock.
-    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()>;
+    },
 }
 
 /// How a vote takes part in the queue.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
 pub struct Queueing {
@@ -189,7 +164,6 @@ pub(crate) struct Place {
 }
 
 /// What a refusal says about the queue.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
 pub struct QueueState {

@@ -15,14 +15,14 @@ use tokio_util::sync::CancellationToken;
 pub use self::{
     acquire::{acquire, acquire_all},
     delegate::delegate,
-    inspect::{force_release, inspect, list, statuses},
+    inspect::{force_release, inspect, scan},
     queue::{Blocker, Entry, Queue, Who, unique},
     release::release,
     renew::{annotate, detach, downgrade, renew},
     wire::Form,
 };
 use self::{registry::Registry, waiters::Waiters};
-use super::{ClientId, Event, Events, Failure, common::listeners::Listeners};
+use super::{ClientId, Cursor, Event, Events, Failure, common::listeners::Listeners};
 use crate::clock::Clock;
 
 mod acquire;
@@ -182,13 +182,13 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
         true
     }
 
-    /// A page of the queues whose names begin with `prefix`, in full; and what to pass for the
-    /// next.
-    fn list(
+    /// One step of a [scan](super::Backend::scan): some of the queues whose names begin with
+    /// `prefix`, in full, and where the scan continues.
+    fn scan(
         &self,
         prefix: &str,
-        after: Option<&str>,
-    ) -> impl Future<Output = Result<(Vec<Queue>, Option<String>), Failure>> + Send;
+        cursor: Option<&Cursor>,
+    ) -> impl Future<Output = Result<(Vec<Queue>, Option<Cursor>), Failure>> + Send;
 }
 
 /// What keeps entries alive: an etcd lease or a ZooKeeper session.

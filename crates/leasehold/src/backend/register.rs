@@ -38,11 +38,11 @@ mod work;
 pub(crate) use hand_off::NEXT_UP;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) use interface::SWEEP_STEP;
-#[cfg(any(feature = "bucket", feature = "kubernetes", feature = "mysql-store"))]
-pub(crate) use interface::ScannedKeys;
-pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
+pub use interface::{
+    Change, Claim, Claimed, Found, Pace, Register, ScannedKeys, SweepRange, TOKENS_A_WRITE, Written,
+};
 #[doc(hidden)]
-pub use interface::{Swap, Swapped, SweepRange};
+pub use interface::{Swap, Swapped};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
 #[cfg(any(

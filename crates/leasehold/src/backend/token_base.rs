@@ -10,8 +10,8 @@ use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, ErasedBackend, Event,
-    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, Name, Owner, Page, Released,
-    Renewal, Renewed, Replies, Request, ScanStep, Status,
+    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, Name, Owner, Released, Renewal,
+    Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, task::spawn_on};
 
@@ -105,13 +105,9 @@ impl Backend for TokenBase {
         })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        Backend::renew_in_parts(self, renewals).await.answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let lowered: Vec<Renewal> = renewals.iter().map(|one| self.lowered(one)).collect();
-        self.below.renew_in_parts(&lowered).await
+        self.below.renew(&lowered).await
     }
 
     async fn release(
@@ -143,20 +139,6 @@ impl Backend for TokenBase {
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         Ok(self.status(self.below.inspect(name).await?))
-    }
-
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let shift = |Page { entries, next }| {
-            Page::new(
-                entries.into_iter().map(|it| self.status(it)).collect(),
-                next,
-            )
-        };
-        let page = self.below.list(prefix, after).await.map(shift);
-        page.map_err(|mut failure| match failure.take_partial() {
-            Some(page) => failure.with_partial(shift(page)),
-            None => failure,
-        })
     }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {

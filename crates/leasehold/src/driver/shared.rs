@@ -276,7 +276,12 @@ impl Shared {
 
     /// Renews one lease.
     pub(crate) async fn renew(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let answer = self.backend.renew(slice::from_ref(renewal)).await.pop();
+        let answer = self
+            .backend
+            .renew(slice::from_ref(renewal))
+            .await
+            .answers
+            .pop();
         answer.unwrap_or_else(|| Err(self.no_answer("the renewal")))
     }
 

@@ -11,8 +11,8 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Attempt, Backend, Capabilities, ClientId, Events, Failure, Name, Owner, Page, Released,
-        Renewal, Renewed, Request, Sent, Status,
+        Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Name, Owner, Released,
+        Renewal, Renewed, Replies, Request, ScanStep, Sent, Status,
         memory::Memory,
         register::{RegisterStore, Settings},
     },
@@ -210,9 +210,9 @@ impl<B: Backend> Backend for Mortal<B> {
         self.send(self.0.acquire(request)).await
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let renewed = self.send(async { Ok(self.0.renew(renewals).await) }).await;
-        renewed.unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
+        renewed.unwrap_or_else(|failure| vec![Err(failure); renewals.len()].into())
     }
 
     async fn release(
@@ -240,8 +240,8 @@ impl<B: Backend> Backend for Mortal<B> {
         Ok(status)
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.send(self.0.list(prefix, after)).await
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.send(self.0.scan(prefix, cursor)).await
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Attempt, Backend, Busy, Capabilities, ClientId, Events, Failure, Holder, HolderKind, Name,
-        Owner, Page, Released, Renewal, Renewed, Request, Status, memory::Memory,
+        Attempt, Backend, Busy, Capabilities, ClientId, Cursor, Events, Failure, Holder,
+        HolderKind, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+        memory::Memory,
     },
     clock::Clock,
 };
@@ -55,7 +56,7 @@ impl Backend for Scripted {
         Ok(Released::NotOurs)
     }
 
-    async fn renew(&self, _: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, _: &[Renewal]) -> Replies<'_> {
         unreachable!()
     }
 
@@ -63,7 +64,7 @@ impl Backend for Scripted {
         unreachable!()
     }
 
-    async fn list(&self, _: &str, _: Option<&str>) -> Result<Page, Failure> {
+    async fn scan(&self, _: &str, _: Option<&Cursor>) -> Result<ScanStep, Failure> {
         unreachable!()
     }
 

@@ -54,7 +54,11 @@ pub(super) async fn woken(events: &mut Events, waiter: &Request) {
 }
 
 pub(super) async fn renew(store: &impl Backend, lease: &Renewal) -> Result<Renewed, Failure> {
-    store.renew(std::slice::from_ref(lease)).await.remove(0)
+    store
+        .renew(std::slice::from_ref(lease))
+        .await
+        .answers
+        .remove(0)
 }
 
 pub(super) async fn assert_renews(store: &impl Backend, lease: &Renewal) {

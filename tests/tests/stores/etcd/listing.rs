@@ -20,7 +20,7 @@ async fn a_later_page_has_the_remaining_time_of_a_holder_that_changed_its_lease(
     }
     let config = Config::from_url(&cluster.url()).unwrap();
     let observer = Etcd::connect(config).await.unwrap();
-    let cursor = observer.list("", None).await.unwrap().next;
+    let cursor = observer.scan("", None).await.unwrap().next;
 
     let entry = cluster.ctl(&["get", "--prefix", "lock/z/", "--write-out=json"]);
     let entry: serde_json::Value = serde_json::from_str(&entry).unwrap();
@@ -28,7 +28,7 @@ async fn a_later_page_has_the_remaining_time_of_a_holder_that_changed_its_lease(
     moved.extend(LONG * 10).await.unwrap();
     cluster.ctl(&["lease", "revoke", &format!("{old_lease:x}")]);
 
-    let page = observer.list("", cursor.as_deref()).await.unwrap();
+    let page = observer.scan("", cursor.as_ref()).await.unwrap();
     let [status] = &page.entries[..] else {
         panic!("{page:?}")
     };

@@ -131,7 +131,10 @@ async fn another_owner_of_the_same_key_neither_shares_nor_ends_the_hold() {
     assert!(matches!(attempt, Ok(Attempt::Ended)), "{attempt:?}");
 
     let renewal = |owner| Renewal::new(name.clone(), owner, Mode::Read, grant.token, Ttl::DEFAULT);
-    let renewed = store.renew(&[renewal(earlier), renewal(holder)]).await;
+    let renewed = store
+        .renew(&[renewal(earlier), renewal(holder)])
+        .await
+        .answers;
     assert!(
         matches!(renewed[..], [Ok(Renewed::NotOurs), Ok(Renewed::Renewed(_))]),
         "{renewed:?}"

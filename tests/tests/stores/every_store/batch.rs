@@ -10,6 +10,7 @@ use leasehold::{
 };
 use leasehold_testkit::{
     proxy::{Fault, Proxy},
+    scan_all,
     sim::dice::Dice,
 };
 use tokio::{
@@ -109,9 +110,9 @@ pub(super) async fn during(site: &Site, plan: &[(Call, Before)], outage: impl Fn
         take(&site.rival, &ClientId::new(1), &name, Mode::Exclusive).await;
     }
     outage(0);
-    let (page, ()) = tokio::join!(site.rival.list(&held, None), batch.send(SOON));
+    let (page, ()) = tokio::join!(scan_all(&site.rival, &held), batch.send(SOON));
     outage(1);
-    assert!(page.iter().all(|it| it.entries.len() == 2), "{page:?}");
+    assert!(page.iter().all(|it| it.len() == 2), "{page:?}");
     batch.check(site.witness.capabilities().fresh_owners).await;
     page.is_err() || batch.answers.iter().any(Result::is_err)
 }
@@ -136,7 +137,7 @@ pub(super) async fn one_name(site: &Site) {
     for holder in 0..4 {
         let mut all = [(); 4].map(|()| lease(&id, &name, Mode::Exclusive));
         all[holder] = take(store, &id, &name, Mode::Exclusive).await;
-        for (at, answer) in store.renew(&all).await.into_iter().enumerate() {
+        for (at, answer) in store.renew(&all).await.answers.into_iter().enumerate() {
             let is_wrong = |it| matches!(it, Renewed::Renewed(_)) != (at == holder);
             assert!(!answer.is_ok_and(is_wrong), "{name}: renewal {at}");
         }
@@ -232,7 +233,9 @@ impl Batch {
                 let Some(at) = renewals.iter().position(|it| it.name == item.lease.name) else {
                     return item.send(store).await;
                 };
-                let answers = renewed.get_or_init(|| store.renew(&renewals)).await;
+                let answers = renewed
+                    .get_or_init(async || store.renew(&renewals).await.answers)
+                    .await;
                 answers[at].clone().map(|it| item.renewed(it))
             }))
         }));

@@ -6,7 +6,7 @@ use leasehold::{
     Client, ErrorKind, Loss,
     backend::{
         kubernetes::{Config, Kubernetes},
-        register::Register,
+        register::{Register, SweepRange},
     },
     clock::Clock,
 };
@@ -152,7 +152,8 @@ async fn the_sweep_deletes_only_its_own_long_unused_leases() {
         backdate(&namespace, name);
     }
     let sweeper = store(&namespace, |it| it).await;
-    assert_eq!(sweeper.register().silent().await.unwrap(), ["held"]);
+    let stale = sweeper.register().stale_keys(&SweepRange::default()).await;
+    assert_eq!(stale.unwrap().0, ["held"]);
     assert_eq!(namespace.names(), all[..5]);
     assert!(namespace.lease("finalized")["metadata"]["deletionTimestamp"].is_null());
 }

@@ -175,7 +175,7 @@ async fn a_full_lease_refuses_readers_and_still_renews_and_queues_a_writer() {
     }
     let held: Vec<Renewal> = attempts.join_all().await.into_iter().flatten().collect();
     assert!((150..200).contains(&held.len()), "{}", held.len());
-    let renewed = store.renew(&held[..1]).await;
+    let renewed = store.renew(&held[..1]).await.answers;
     assert!(
         matches!(renewed[..], [Ok(Renewed::Renewed(_))]),
         "{renewed:?}"

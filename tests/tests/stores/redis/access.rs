@@ -4,7 +4,7 @@ use leasehold::{
     Client, ErrorKind,
     backend::{Attempt, Backend, Mode, Released, Wait},
 };
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{scan_all, servers::RedisServer};
 
 use super::{
     cost::calls,
@@ -40,7 +40,7 @@ async fn b17_the_documented_rights_are_enough() {
         waiter.next_grant().await;
         let status = holder.redis.inspect(&name("a")).await.unwrap();
         assert_eq!(status.holders[0].value, waiting.owner.as_str());
-        assert_eq!(holder.redis.list("", None).await.unwrap().entries.len(), 1);
+        assert_eq!(scan_all(&holder.redis, "").await.unwrap().len(), 1);
         assert!(
             holder
                 .redis

@@ -7,6 +7,7 @@ use leasehold::{
     backend::{Backend, ClientId, Event, Released, Renewed, Sent},
 };
 use leasehold_testkit::{
+    scan_all,
     servers::{RedisCluster, RedisServer},
     sim::dice::Dice,
 };
@@ -75,15 +76,7 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
         assert_eq!(waiter.release(&waiting).await.unwrap(), Released::Released);
         holder.release(&holder.take(name).await.0).await.unwrap();
     }
-    assert!(
-        holder
-            .redis
-            .list("", None)
-            .await
-            .unwrap()
-            .entries
-            .is_empty()
-    );
+    assert!(scan_all(&holder.redis, "").await.unwrap().is_empty());
     let alone = Peer::try_join(&cluster.server(0).url())
         .await
         .err()

@@ -6,7 +6,10 @@ use leasehold::{
     Error, ErrorKind,
     backend::{Backend, health::Verdict, redis::scripts},
 };
-use leasehold_testkit::servers::{RedisServer, Twemproxy};
+use leasehold_testkit::{
+    scan_all,
+    servers::{RedisServer, Twemproxy},
+};
 
 use super::{access::documented, cost::calls_of, peer::Peer};
 use crate::common::{SOON, assert_error, connect, cycle, hand_off, patient};
@@ -54,7 +57,7 @@ async fn check_row(command: &str, protocol: &str) {
         }
         "ping" => assert_names(&peer.redis.ping().await.unwrap_err().into(), command),
         "scan" => assert_names(
-            &peer.redis.list("", None).await.unwrap_err().into(),
+            &scan_all(&peer.redis, "").await.unwrap_err().into(),
             command,
         ),
         "wait" if protocol.is_empty() => {

@@ -31,7 +31,7 @@ async fn renewal_cost(
 ) -> u64 {
     // A batch times out after 1.5 s, which a busy machine can exceed. Retry as the driver does.
     let (before, answers) = until(
-        async || (count(), peer.redis.renew(renewals).await),
+        async || (count(), peer.redis.renew(renewals).await.answers),
         |(_, answers)| {
             !answers
                 .iter()

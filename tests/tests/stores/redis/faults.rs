@@ -11,6 +11,7 @@ use leasehold::{
 };
 use leasehold_testkit::{
     proxy::Proxy,
+    scan_all,
     servers::{Data, RedisServer, refusing_address},
 };
 
@@ -47,7 +48,7 @@ async fn b14_a_forgotten_script_is_sent_again() {
         1
     );
     flush();
-    assert_eq!(peer.redis.list("", None).await.unwrap().entries.len(), 1);
+    assert_eq!(scan_all(&peer.redis, "").await.unwrap().len(), 1);
     flush();
     assert!(
         !peer

@@ -2,7 +2,7 @@
 
 use leasehold::backend::{Attempt, Backend, Event, Mode, Owner, Released};
 use leasehold_core::Label;
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{scan_all, servers::RedisServer};
 
 use super::peer::{Peer, name};
 
@@ -48,7 +48,7 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
     };
     assert_eq!((of.as_str(), &owner), (text, &waiting.owner));
     assert_eq!(owner.label(), LABEL);
-    let listed = holder.redis.list(text, None).await.unwrap().entries;
+    let listed = scan_all(&holder.redis, text).await.unwrap();
     assert_eq!(listed.len(), 1, "{text}");
     assert_eq!(
         (listed[0].name.as_str(), listed[0].holders.len()),

@@ -120,7 +120,12 @@ impl Peer {
     }
 
     pub(crate) async fn renew(&self, lease: &(Request, Grant)) -> Result<Renewed, Failure> {
-        self.redis.renew(&[renewal(lease)]).await.pop().unwrap()
+        self.redis
+            .renew(&[renewal(lease)])
+            .await
+            .answers
+            .pop()
+            .unwrap()
     }
 
     pub(crate) async fn assert_renews(&self, lease: &(Request, Grant)) {

@@ -104,7 +104,13 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
     // With this TTL the renewal times out before WAIT returns.
     let mut short = [super::peer::renewal(&lenient.take("c").await)];
     short[0].ttl = Ttl::from_millis(300).unwrap();
-    strict.redis.renew(&short).await.remove(0).unwrap_err();
+    strict
+        .redis
+        .renew(&short)
+        .await
+        .answers
+        .remove(0)
+        .unwrap_err();
 }
 
 #[tokio::test]
@@ -118,7 +124,7 @@ async fn a_shard_without_its_replica_fails_only_its_own_renewals() {
     }
     cluster.server(2 + cluster.primary("lock:a")).pause();
     let strict = Peer::join(&format!("{}?replicas=require:1", cluster.url())).await;
-    let answers = strict.redis.renew(&renewals).await;
+    let answers = strict.redis.renew(&renewals).await.answers;
     assert!(
         matches!(answers[..], [Err(_), Ok(Renewed::Renewed(_))]),
         "{answers:?}"

@@ -4,7 +4,7 @@ use leasehold::backend::{
     Attempt, Backend, Holder, HolderKind, Mode, Released, Renewed,
     redis::{Keys, Prefix},
 };
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{scan_all, servers::RedisServer};
 
 use super::peer::{Peer, name, renewal};
 
@@ -40,7 +40,7 @@ async fn b18_a_key_of_another_type_is_named_and_never_touched() {
     }
     assert_eq!(server.cli(&["HGETALL", "lock:x"]), "redisson\n1");
     assert_eq!(server.cli(&["PTTL", "lock:x"]), "-1");
-    let listed = peer.redis.list("", None).await.unwrap().entries;
+    let listed = scan_all(&peer.redis, "").await.unwrap();
     assert_eq!(listed[0].holders[0].kind, HolderKind::WrongType);
 }
 
@@ -50,7 +50,7 @@ async fn b04_a_value_without_expiry_is_reported_and_left_alone() {
     server.cli(&["SET", "lock:x", "uuid"]);
     let found = holder(&peer, "x").await;
     assert_eq!((found.kind, found.remaining), (HolderKind::Foreign, None));
-    let listed = peer.redis.list("", None).await.unwrap().entries;
+    let listed = scan_all(&peer.redis, "").await.unwrap();
     assert_eq!(listed[0].holders[0].remaining, None);
     assert_eq!(server.cli(&["PTTL", "lock:x"]), "-1");
     assert!(!peer.redis.force_release(&name("x"), "other").await.unwrap());
@@ -98,7 +98,7 @@ async fn an_empty_prefix_lists_locks_only() {
     server.cli(&["SET", "theirs", "uuid", "PX", "60000"]);
     peer.take("mine").await;
     peer.queue("mine").await;
-    let listed = peer.redis.list("", None).await.unwrap().entries;
+    let listed = scan_all(&peer.redis, "").await.unwrap();
     let names: Vec<&str> = listed.iter().map(|status| status.name.as_str()).collect();
     assert_eq!(names, ["mine", "theirs"]);
     assert_eq!(listed[0].waiters.len(), 1);
@@ -144,7 +144,7 @@ async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
         let waiters = keys.waiters();
         server.cli(&["SET", waiters, "no hash"]);
         let renewals = Vec::from_iter(requests.into_iter().zip(grants).map(|it| renewal(&it)));
-        let answers = peer.redis.renew(&renewals).await;
+        let answers = peer.redis.renew(&renewals).await.answers;
         assert!(matches!(answers[0], Ok(Renewed::Missing)), "{answers:?}");
         assert!(matches!(answers[1], Ok(Renewed::Renewed(_))), "{answers:?}");
         server.cli(&["DEL", waiters]);
@@ -161,7 +161,7 @@ async fn a_large_foreign_value_is_abbreviated_and_can_be_force_released() {
     // A waiter is subscribed, so the limit applies to its connection.
     peer.queue("x").await;
     let shown = async || {
-        peer.redis.list("", None).await.unwrap().entries[0].holders[0]
+        scan_all(&peer.redis, "").await.unwrap()[0].holders[0]
             .value
             .clone()
     };

@@ -8,8 +8,10 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Failure, Name, Owner, Page, Released, Renewal, Renewed, Request, Status,
-        node::{Greeting, Mark, News, Node, Reply, Session, Vote},
+        Cursor, Failure, Name, Owner, Released, Renewal, Renewed, Request, Status,
+        node::{
+            Greeting, Mark, Names, News, Node, Notify, QueueState, Queueing, Reply, Session, Vote,
+        },
         redlock::{Redlock, Settings},
     },
 };
@@ -76,12 +78,16 @@ impl Session for OddSession {
         })
     }
 
-    fn listen<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<(), Failure>> {
-        self.0.listen(name)
+    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
+        self.0.listen(request)
     }
 
-    fn vote<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Vote, Failure>> {
-        self.0.vote(request)
+    fn vote<'a>(
+        &'a self,
+        request: &'a Request,
+        how: Queueing,
+    ) -> Reply<'a, Result<(Vote, QueueState), Failure>> {
+        self.0.vote(request, how)
     }
 
     fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>> {
@@ -104,18 +110,18 @@ impl Session for OddSession {
         })
     }
 
-    fn leave<'a>(
+    fn release<'a>(
         &'a self,
         name: &'a Name,
         owner: &'a Owner,
-        tell: bool,
+        notify: Notify,
     ) -> Reply<'a, Result<Released, Failure>> {
         let (Oddity::SlowFirstRelease(request, reply), Ok(())) = (self.1, self.2.set(())) else {
-            return self.0.leave(name, owner, tell);
+            return self.0.release(name, owner, notify);
         };
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(request)).await;
-            let answer = self.0.leave(name, owner, tell).await;
+            let answer = self.0.release(name, owner, notify).await;
             tokio::time::sleep(Duration::from_millis(reply)).await;
             answer
         })
@@ -125,12 +131,20 @@ impl Session for OddSession {
         self.0.inspect(name)
     }
 
-    fn list<'a>(
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()> {
+        self.0.withdraw(name, owner, ticket)
+    }
+
+    fn scan<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<&'a str>,
-    ) -> Reply<'a, Result<Page, Failure>> {
-        self.0.list(prefix, after)
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<Names, Failure>> {
+        self.0.scan(prefix, cursor)
+    }
+
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
+        self.0.statuses(names)
     }
 
     fn force_release<'a>(

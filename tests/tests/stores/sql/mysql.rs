@@ -143,7 +143,7 @@ async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
          IF NEW.name = '~removed' THEN DO GET_LOCK('sweep', 60); END IF",
     )
     .await;
-    let sweep = tokio::spawn(async move { store.register().silent().await });
+    let sweep = tokio::spawn(async move { store.register().purge().await });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
     until("paused", async || db.count(paused).await == 1).await;
     let guard = client.lock("hourly").try_acquire().await.unwrap().unwrap();

@@ -30,22 +30,6 @@ struct Position {
 }
 
 impl Objects {
-    pub(super) async fn keys_behind(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-    ) -> Result<Vec<String>, Failure> {
-        let after = after.map(|it| keys::object(&self.config.folder, it));
-        let mut after = after.transpose()?;
-        loop {
-            let found;
-            (found, after) = self.page(prefix, after).await?;
-            if !found.is_empty() || after.is_none() {
-                return Ok(found.into_iter().take(MAX_READS).map(|it| it.0).collect());
-            }
-        }
-    }
-
     pub(super) async fn scan_step(
         &self,
         prefix: &str,

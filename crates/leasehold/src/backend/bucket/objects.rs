@@ -23,7 +23,7 @@ use crate::backend::{
     Cursor, Failure, Sent,
     hedge::Context,
     register::{
-        Change, Found, Pace, Register, ScannedKeys, Written,
+        Change, Found, Pace, Register, ScannedKeys, SweepRange, Written,
         http::{Dials, InFlight},
     },
 };
@@ -249,11 +249,7 @@ impl Register for Objects {
         }
     }
 
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        self.keys_behind(prefix, after).await
-    }
-
-    async fn scan_keys(
+    async fn scan(
         &self,
         prefix: &str,
         cursor: Option<&Cursor>,
@@ -262,9 +258,9 @@ impl Register for Objects {
     }
 
     /// Objects are never removed, but the cache is cleaned up.
-    async fn silent(&self) -> Result<Vec<String>, Failure> {
+    async fn stale_keys(&self, _: &SweepRange) -> Result<(Vec<String>, Option<String>), Failure> {
         self.cache.prune(self.config.clock.now());
-        Ok(Vec::new())
+        Ok((Vec::new(), None))
     }
 
     fn max_in_flight(&self) -> usize {

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure,
+        Cursor, Failure,
         ordered_queue::{Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Who},
     },
     clock::Clock,
@@ -287,12 +287,13 @@ impl<T: Transport> QueueStore for Keys<T> {
         self.watcher.is_accepted()
     }
 
-    async fn list(
+    async fn scan(
         &self,
         prefix: &str,
-        after: Option<&str>,
-    ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-        inspect::list(self, prefix, after).await
+        cursor: Option<&Cursor>,
+    ) -> Result<(Vec<Queue>, Option<Cursor>), Failure> {
+        let (queues, next) = inspect::list(self, prefix, Cursor::text(cursor)?).await?;
+        Ok((queues, next.map(Cursor::new)))
     }
 }
 

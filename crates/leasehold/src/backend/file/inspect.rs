@@ -9,7 +9,7 @@ use leasehold_core::entry::Crowd;
 use rusqlite::Connection;
 
 use super::{
-    super::{Failure, Owner, Page, Status},
+    super::{Cursor, Failure, Owner, ScanStep, Status},
     config::Config,
     failure,
     integrity::Integrity,
@@ -58,7 +58,7 @@ impl Reader {
         self.look_with(|connection| self.status(connection, name, &mut self.sessions()))
     }
 
-    pub(super) fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+    pub(super) fn scan(&self, prefix: &str, after: Option<&str>) -> Result<ScanStep, Failure> {
         let key = |name: &str| format!("{}{name}", self.prefix);
         let wanted = key(prefix);
         // Names with the prefix follow one another, so the first without it ends the listing.
@@ -76,7 +76,7 @@ impl Reader {
         wanted: &str,
         from: &str,
         inclusive: bool,
-    ) -> Result<Page, Failure> {
+    ) -> Result<ScanStep, Failure> {
         let mut keys = table::names(connection, from, inclusive, PAGE + 1)
             .map_err(|error| self.explain(error))?;
         keys.retain(|key| key.starts_with(wanted));
@@ -89,7 +89,7 @@ impl Reader {
         let next = names
             .last()
             .filter(|_| !is_last)
-            .map(|&name| name.to_owned());
+            .map(|&name| Cursor::new(name.to_owned()));
         let mut sessions = self.sessions();
         let mut entries = Vec::with_capacity(names.len());
         for name in names {
@@ -99,7 +99,7 @@ impl Reader {
                 entries.push(status);
             }
         }
-        Ok(Page::new(entries, next))
+        Ok(ScanStep::new(entries, next))
     }
 
     /// The sessions of the store, for one look at it.

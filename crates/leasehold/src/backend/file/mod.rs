@@ -30,8 +30,8 @@ use tokio::{
 };
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner, Page,
-    Released, Renewal, Renewed, Request, Status,
+    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant, Name, Owner,
+    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, process};
 
@@ -319,8 +319,8 @@ impl Backend for File {
         .await
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.renew_all(renewals).await
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.renew_all(renewals).await.into()
     }
 
     async fn release(
@@ -381,9 +381,9 @@ impl Backend for File {
         self.read(move |reader| reader.inspect(name.as_str())).await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        self.read(move |reader| reader.list(&prefix, after.as_deref()))
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        let (prefix, after) = (prefix.to_owned(), Cursor::text(cursor)?.map(str::to_owned));
+        self.read(move |reader| reader.scan(&prefix, after.as_deref()))
             .await
     }
 

@@ -14,7 +14,9 @@ use super::{
 use crate::{
     backend::{
         ClientId, Cursor, Failure, Finding, hedge,
-        register::{self, Change, Found, Listener, Pace, Register, ScannedKeys, Written},
+        register::{
+            self, Change, Found, Listener, Pace, Register, ScannedKeys, SweepRange, Written,
+        },
     },
     error::ErrorKind,
 };
@@ -90,7 +92,10 @@ impl Leases {
     }
 
     /// Calls `visit` with each Lease of the namespace and the server's time.
-    async fn scan(&self, mut visit: impl FnMut(Lease, Option<u64>) + Send) -> Result<(), Failure> {
+    async fn visit_all(
+        &self,
+        mut visit: impl FnMut(Lease, Option<u64>) + Send,
+    ) -> Result<(), Failure> {
         let mut next = self.list(500, None, &mut visit).await?;
         while next.is_some() {
             next = self.list(500, next.as_deref(), &mut visit).await?;
@@ -157,7 +162,7 @@ impl Leases {
                 free.push(lease);
             }
         };
-        self.scan(visit).await?;
+        self.visit_all(visit).await?;
         for lease in &free {
             self.delete(lease).await?;
         }
@@ -279,17 +284,7 @@ impl Register for Leases {
         })
     }
 
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let mut keys = Vec::new();
-        let visit = |lease: Lease, _| keys.extend(key_in_use(&lease, prefix));
-        self.scan(visit).await?;
-        keys.retain(|key| Some(key.as_str()) > after);
-        keys.sort_unstable();
-        keys.truncate(PAGE);
-        Ok(keys)
-    }
-
-    async fn scan_keys(
+    async fn scan(
         &self,
         prefix: &str,
         cursor: Option<&Cursor>,
@@ -300,12 +295,12 @@ impl Register for Leases {
         Ok((keys, next.map(Cursor::new)))
     }
 
-    async fn silent(&self) -> Result<Vec<String>, Failure> {
+    async fn stale_keys(&self, _: &SweepRange) -> Result<(Vec<String>, Option<String>), Failure> {
         let mut abandoned = Vec::new();
         match self.sweep(&mut abandoned).await {
             // A Role need not allow it.
             Err(failure) if failure.kind() != ErrorKind::Denied => Err(failure),
-            _ => Ok(abandoned),
+            _ => Ok((abandoned, None)),
         }
     }
 

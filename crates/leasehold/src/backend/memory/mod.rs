@@ -30,8 +30,8 @@ use std::{
 };
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Events, Failure, Grant, Name, Owner, Page, Released,
-    Renewal, Renewed, Request, Status,
+    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Grant, Name, Owner,
+    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::clock::Clock;
 
@@ -132,12 +132,10 @@ impl Backend for Memory {
         })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let mut store = self.lock();
-        let renewals = renewals.iter();
-        renewals
-            .map(|it| store.run(&it.name, |entry, turn| entry.renew(it, None, turn)))
-            .collect()
+        let renew = |it: &Renewal| store.run(&it.name, |entry, turn| entry.renew(it, None, turn));
+        Vec::from_iter(renewals.iter().map(renew)).into()
     }
 
     async fn release(
@@ -174,8 +172,8 @@ impl Backend for Memory {
         self.lock().inspect(name)
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.lock().list(prefix, after)
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.lock().scan(prefix, Cursor::text(cursor)?)
     }
 
     async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

@@ -13,7 +13,7 @@ use leasehold_core::{
 
 use crate::{
     backend::{
-        Attempt, ClientId, Event, Events, Failure, Grant, Name, Page, Request, Status,
+        Attempt, ClientId, Cursor, Event, Events, Failure, Grant, Name, Request, ScanStep, Status,
         common::listeners::{Listeners, event},
     },
     clock::Clock,
@@ -122,7 +122,7 @@ impl Store {
         })
     }
 
-    pub(super) fn list(&mut self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+    pub(super) fn scan(&mut self, prefix: &str, after: Option<&str>) -> Result<ScanStep, Failure> {
         self.reach()?;
         let now = self.clock.now();
         let start = match after {
@@ -140,10 +140,10 @@ impl Store {
                 statuses.push(status);
             }
             if statuses.len() == PAGE {
-                return Ok(Page::new(statuses, Some(name.into())));
+                return Ok(ScanStep::new(statuses, Some(Cursor::new(name.to_owned()))));
             }
         }
-        Ok(Page::new(statuses, None))
+        Ok(ScanStep::new(statuses, None))
     }
 
     pub(super) fn lose(&mut self, name: &str) {

@@ -88,7 +88,7 @@ async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
     assert_eq!((granted, to, seq), (name("a"), owner(2), 1));
     assert!(token > first);
     assert_eq!(release(&memory, "a", 2).await, Released::Released);
-    assert!(memory.list("", None).await.unwrap().entries.is_empty());
+    assert!(memory.scan("", None).await.unwrap().entries.is_empty());
     assert!(events.try_recv().is_err());
 }
 
@@ -112,7 +112,7 @@ async fn leases_run_out_when_time_is_advanced() {
     let first = take(&memory, "a", 1).await;
     memory.advance(Ttl::DEFAULT.get());
     assert!(memory.inspect(&name("a")).await.unwrap().is_free());
-    assert!(memory.list("", None).await.unwrap().entries.is_empty());
+    assert!(memory.scan("", None).await.unwrap().entries.is_empty());
     assert!(take(&memory, "a", 2).await > first);
 }
 
@@ -124,7 +124,7 @@ async fn a_lost_entry_is_gone_without_a_word() {
     memory.lose("a");
     assert!(events.try_recv().is_err());
     let renewal = Renewal::new(name("a"), owner(1), Mode::Exclusive, token, Ttl::DEFAULT);
-    let answers = memory.renew(&[renewal]).await;
+    let answers = memory.renew(&[renewal]).await.answers;
     assert_eq!(*answers[0].as_ref().unwrap(), Renewed::Missing);
     assert!(take(&memory, "a", 2).await > token, "the counter is kept");
 }
@@ -164,12 +164,12 @@ async fn an_unavailable_store_does_nothing_and_says_when_it_is_back() {
     assert_eq!(failure.kind(), ErrorKind::Unavailable);
     assert_eq!(failure.sent(), Sent::No);
     let renewal = Renewal::new(name("a"), owner(1), Mode::Exclusive, token, Ttl::DEFAULT);
-    let answers = memory.renew(&[renewal.clone(), renewal]).await;
+    let answers = memory.renew(&[renewal.clone(), renewal]).await.answers;
     assert!(answers.len() == 2 && answers.iter().all(Result::is_err));
     assert!(memory.release(&name("a"), &owner(1), None).await.is_err());
     assert!(memory.ping().await.is_err());
     assert!(memory.inspect(&name("a")).await.is_err());
-    assert!(memory.list("", None).await.is_err());
+    assert!(memory.scan("", None).await.is_err());
     memory.unavailable(false);
     assert_eq!(events.try_recv(), Ok(Event::Reconnected));
     assert!(!memory.inspect(&name("a")).await.unwrap().is_free());
@@ -189,7 +189,7 @@ async fn a_listing_has_every_name_once_and_takes_the_prefix_literally() {
     take(&memory, "axx*/1", 1).await;
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let page = memory.list("a%_*/", after.as_deref()).await.unwrap();
+        let page = memory.scan("a%_*/", after.as_ref()).await.unwrap();
         found.extend(page.entries.into_iter().map(|it| it.name));
         after = page.next;
         if after.is_none() {
@@ -199,7 +199,15 @@ async fn a_listing_has_every_name_once_and_takes_the_prefix_literally() {
     let mut expected = names;
     expected.sort();
     assert_eq!(found, expected);
-    assert_eq!(memory.list("b", Some("a")).await.unwrap().entries.len(), 0);
+    let before = Cursor::new("a".to_owned());
+    assert!(
+        memory
+            .scan("b", Some(&before))
+            .await
+            .unwrap()
+            .entries
+            .is_empty()
+    );
 }
 
 #[tokio::test]

@@ -303,17 +303,13 @@ impl Register for Table {
         true
     }
 
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        self.names(&page("name", prefix, after)).await
-    }
-
     /// With the values, because reading each would take many round trips on a small pool.
-    async fn scan_keys(
+    async fn scan(
         &self,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<i64>, Failure> {
-        let select = page(&format!("name, {VALUE}"), prefix, Cursor::text(cursor)?);
+        let select = page(prefix, Cursor::text(cursor)?);
         let reply = schema::with_tables(&self.link, || self.link.query(&select)).await?;
         let mut keys = Vec::new();
         for row in &reply.rows {
@@ -330,16 +326,11 @@ impl Register for Table {
         true
     }
 
-    async fn silent(&self) -> Result<Vec<String>, Failure> {
-        self.purge().await?;
-        Ok(self.silent_in(&SweepRange::default()).await?.0)
-    }
-
     async fn purge(&self) -> Result<(), Failure> {
         Ok(self.sweep().await?)
     }
 
-    async fn silent_in(
+    async fn stale_keys(
         &self,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
@@ -397,12 +388,12 @@ fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
     )
 }
 
-/// The query for `columns` of the next rows that are in use and whose names begin with `prefix`.
-fn page(columns: &str, prefix: &str, after: Option<&str>) -> String {
+/// The query for the next rows that are in use and whose names begin with `prefix`.
+fn page(prefix: &str, after: Option<&str>) -> String {
     let (length, prefix) = (prefix.len(), binary(prefix.as_bytes()));
     let after = binary(after.unwrap_or("").as_bytes());
     format!(
-        "SELECT {columns} FROM leasehold_locks AS it WHERE NOT is_free AND name > {after} \
+        "SELECT name, {VALUE} FROM leasehold_locks AS it WHERE NOT is_free AND name > {after} \
          AND name >= {prefix} AND LEFT(name, {length}) = {prefix} ORDER BY name LIMIT 256"
     )
 }

@@ -25,8 +25,8 @@ macro_rules! __delegate_to_queue {
             ordered_queue::acquire_all(&self.line, requests).await
         }
 
-        async fn renew(&self, all: &[backend::Renewal]) -> Vec<Result<backend::Renewed, Failure>> {
-            ordered_queue::renew(&self.line, all).await
+        async fn renew(&self, all: &[backend::Renewal]) -> backend::Replies<'_> {
+            ordered_queue::renew(&self.line, all).await.into()
         }
 
         async fn release(
@@ -58,8 +58,12 @@ macro_rules! __delegate_to_queue {
             ordered_queue::inspect(&self.line, name).await
         }
 
-        async fn list(&self, prefix: &str, after: Option<&str>) -> Result<backend::Page, Failure> {
-            ordered_queue::list(&self.line, prefix, after).await
+        async fn scan(
+            &self,
+            prefix: &str,
+            cursor: Option<&backend::Cursor>,
+        ) -> Result<backend::ScanStep, Failure> {
+            ordered_queue::scan(&self.line, prefix, cursor).await
         }
 
         async fn force_release(

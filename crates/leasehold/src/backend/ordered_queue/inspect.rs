@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{Name, Status};
 
 use super::{Entry, OrderedQueue, Queue, QueueStore};
-use crate::backend::{Failure, Page, Sent};
+use crate::backend::{Cursor, Failure, ScanStep, Sent};
 
 /// Who holds `name` and who waits for it.
 pub async fn inspect<S: QueueStore>(
@@ -17,28 +17,16 @@ pub async fn inspect<S: QueueStore>(
     Ok(status(line, &queue))
 }
 
-/// A page of the names that begin with `prefix`.
-pub async fn list<S: QueueStore>(
+/// One step of a scan of the names that begin with `prefix`.
+pub async fn scan<S: QueueStore>(
     line: &OrderedQueue<S>,
     prefix: &str,
-    after: Option<&str>,
-) -> Result<Page, Failure> {
-    let (queues, next) = line.steps.list(prefix, after).await?;
+    cursor: Option<&Cursor>,
+) -> Result<ScanStep, Failure> {
+    let (queues, next) = line.steps.scan(prefix, cursor).await?;
     let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
-    Ok(Page::new(
-        taken.map(|queue| status(line, queue)).collect(),
-        next,
-    ))
-}
-
-/// Those of `names` that are held or waited for.
-pub async fn statuses<S: QueueStore>(
-    line: &OrderedQueue<S>,
-    names: &[Name],
-) -> Result<Vec<Status>, Failure> {
-    let queues = line.steps.read(names, true).await?;
-    let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
-    Ok(taken.map(|queue| status(line, queue)).collect())
+    let entries = taken.map(|queue| status(line, queue)).collect();
+    Ok(ScanStep::new(entries, next))
 }
 
 /// Ends the lease of a holder that is called `observed`.

@@ -25,12 +25,12 @@ use super::{
     writes,
 };
 use crate::backend::{
-    ClientId, Failure, Finding, Sent,
+    ClientId, Cursor, Failure, Finding, Sent,
     common::{skew, sql},
     hedge::Context,
     register::{
-        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, SweepRange,
-        Written,
+        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped,
+        SweepRange, Written,
     },
 };
 
@@ -241,8 +241,15 @@ impl Register for Table {
         true
     }
 
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let (prefix, after) = (literal(prefix), literal(after.unwrap_or("")));
+    async fn scan(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        let (prefix, after) = (
+            literal(prefix),
+            literal(Cursor::text(cursor)?.unwrap_or("")),
+        );
         let schema = &self.config.schema;
         let rows = self.fetch(|tag| {
             Operation::Sql(format!(
@@ -251,18 +258,16 @@ impl Register for Table {
                  AND starts_with(name, {prefix}) ORDER BY name LIMIT {PAGE}"
             ))
         });
-        Ok(rows.await?.iter().map(|row| row.text(1).into()).collect())
+        let keys = Vec::from_iter(rows.await?.iter().map(|row| (row.text(1).to_owned(), None)));
+        let next = keys.last().map(|(key, _)| Cursor::new(key.clone()));
+        Ok((keys, next))
     }
 
     fn can_forget_holds(&self) -> bool {
         true
     }
 
-    async fn silent(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.silent_in(&SweepRange::default()).await?.0)
-    }
-
-    async fn silent_in(
+    async fn stale_keys(
         &self,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {

@@ -1,6 +1,6 @@
 //! Looking at one lock, and finding all in a keyspace that others may use too.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use leasehold_core::{Name, Status};
 use redis::Value;
@@ -13,10 +13,8 @@ use super::{
     reply::{self, array, data, string},
     script::{Call, INSPECT},
 };
-use crate::backend::{Cursor, Failure, Page, ScanStep, node::Reply};
+use crate::backend::{Cursor, Failure, ScanStep, node::Reply};
 
-/// How many locks are on one page.
-const PAGE: usize = 1000;
 /// How many names a step of a scan should find. `SCAN` looks at no fewer keys.
 const STEP: usize = 250;
 /// The most keys that `SCAN` looks at, which takes the server a few milliseconds.
@@ -60,20 +58,6 @@ impl Redis {
         Ok(reply::status(&reply, name.as_str())?.0)
     }
 
-    /// The page behind `after`, by name.
-    pub(super) async fn page(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let (connections, missing) = self.servers.probe().await;
-        let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, Timeouts::CALL)) };
-        match (
-            page(&connections, &ask, self.prefix(), prefix, after).await,
-            missing,
-        ) {
-            (page, None) => page,
-            (Ok(page), Some(missing)) if !connections.is_empty() => Err(missing.with_partial(page)),
-            (_, Some(missing)) => Err(missing),
-        }
-    }
-
     /// One `SCAN`, and the locks that it finds.
     pub(super) async fn scan_step(
         &self,
@@ -109,35 +93,6 @@ impl Redis {
         };
         Ok(ScanStep::new(entries, next.map(Cursor::new)))
     }
-}
-
-/// The page behind `after`, by name, of all that these servers have. SCAN has no order and repeats
-/// itself, so a page takes a whole scan; what is kept of it is one page of names.
-pub(super) async fn page(
-    connections: &[Arc<Connection>],
-    ask: Ask<'_, '_>,
-    own: &Prefix,
-    prefix: &str,
-    after: Option<&str>,
-) -> Result<Page, Failure> {
-    let mut names = BTreeSet::new();
-    for connection in connections {
-        let mut next = Some(Position::default());
-        while let Some(mut position) = next {
-            // The whole scan must fit into one call.
-            position.count = position.count.max(PAGE);
-            let found;
-            (found, next) = scan(connection, own, prefix, &position).await?;
-            names.extend(found.into_iter().filter(|it| Some(it.as_str()) > after));
-            while names.len() > PAGE {
-                names.pop_last();
-            }
-        }
-    }
-    let names: Vec<Name> = names.into_iter().collect();
-    let entries = statuses(ask, own, &names).await?;
-    let next = names.last().filter(|_| names.len() == PAGE);
-    Ok(Page::new(entries, next.map(|name| name.as_str().into())))
 }
 
 /// The names that one `SCAN` finds, and the next position unless it was the last.

@@ -42,9 +42,7 @@ pub use self::{
     replication::Replicas,
     script::{Script, scripts},
 };
-use super::{
-    Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, Page, Replies, ScanStep,
-};
+use super::{Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, Replies, ScanStep};
 use crate::clock::Clock;
 
 mod acquire;
@@ -155,11 +153,7 @@ impl Backend for Redis {
         self.take(request).await
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.renew_in_parts(renewals).await.answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         self.renew_by_shard(renewals).await
     }
 
@@ -194,10 +188,6 @@ impl Backend for Redis {
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         self.look(name).await
-    }
-
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.page(prefix, after).await
     }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {

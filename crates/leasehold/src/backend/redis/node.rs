@@ -23,9 +23,12 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Cursor, EVENT_BUFFER, Failure, Finding, Page, Sent,
+        Activity, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
         hedge::Context,
-        node::{Greeting, Mark, News, Node, Queue, Reply, Scanner, Session, Unmarked, Vote},
+        node::{
+            Greeting, Mark, Names, News, Node, Notify, QueueState, Queueing, Reply, Session,
+            Unmarked, Vote,
+        },
     },
     error::ErrorKind,
 };
@@ -155,6 +158,27 @@ impl RedisSession {
             .number(self.slot(&request.name))
     }
 
+    async fn plain_vote(&self, request: &Request) -> Result<(Vote, QueueState), Failure> {
+        let call = self.call(&VOTE, [&request.name].into_iter());
+        let answer = self.run(&self.with_vote(call, request)).await?;
+        Ok((reply::vote(&answer)?, QueueState::default()))
+    }
+
+    async fn plain_release(
+        &self,
+        name: &Name,
+        owner: &Owner,
+        tell: bool,
+    ) -> Result<Released, Failure> {
+        let channel = if tell { &self.prefix.news(name) } else { "" };
+        let call = self
+            .call(&LEAVE, [name].into_iter())
+            .arg(owner.as_str())
+            .arg(channel)
+            .arg(free(owner.as_str(), name));
+        Ok(reply::released(&self.run(&call).await?)?.0)
+    }
+
     /// Subscribes, also on later connections; `false` if that is denied.
     async fn subscribe(&self, channel: String) -> Result<bool, Failure> {
         self.router.hear(&channel);
@@ -247,15 +271,27 @@ impl Session for RedisSession {
         })
     }
 
-    fn listen<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<(), Failure>> {
-        Box::pin(async move { self.subscribe(self.prefix.news(name)).await.map(drop) })
+    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            let releases = self.subscribe(self.prefix.news(&request.name));
+            if !self.has_queue() {
+                return releases.await.map(|_| false);
+            }
+            let turns = self.subscribe(self.prefix.channel(&request.owner.client()));
+            let (releases, turns) = tokio::join!(releases, turns);
+            Ok(releases? && turns?)
+        })
     }
 
-    fn vote<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Vote, Failure>> {
-        Box::pin(async move {
-            let call = self.call(&VOTE, [&request.name].into_iter());
-            reply::vote(&self.run(&self.with_vote(call, request)).await?)
-        })
+    fn vote<'a>(
+        &'a self,
+        request: &'a Request,
+        how: Queueing,
+    ) -> Reply<'a, Result<(Vote, QueueState), Failure>> {
+        match request.wait.is_some() && self.has_queue() {
+            true => Box::pin(self.vote_in_queue(request, how)),
+            false => Box::pin(self.plain_vote(request)),
+        }
     }
 
     fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>> {
@@ -300,21 +336,22 @@ impl Session for RedisSession {
         })
     }
 
-    fn leave<'a>(
+    fn release<'a>(
         &'a self,
         name: &'a Name,
         owner: &'a Owner,
-        tell: bool,
+        notify: Notify,
     ) -> Reply<'a, Result<Released, Failure>> {
-        Box::pin(async move {
-            let channel = if tell { &self.prefix.news(name) } else { "" };
-            let call = self
-                .call(&LEAVE, [name].into_iter())
-                .arg(owner.as_str())
-                .arg(channel)
-                .arg(free(owner.as_str(), name));
-            Ok(reply::released(&self.run(&call).await?)?.0)
-        })
+        match notify {
+            Notify::Next { ticket, delay } if self.has_queue() => {
+                Box::pin(self.release_to_next(name, owner, ticket, delay))
+            }
+            _ => Box::pin(self.plain_release(name, owner, notify != Notify::Nobody)),
+        }
+    }
+
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()> {
+        Box::pin(self.leave_queue(name, owner, ticket))
     }
 
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
@@ -325,24 +362,23 @@ impl Session for RedisSession {
         })
     }
 
-    fn list<'a>(
+    fn scan<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<&'a str>,
-    ) -> Reply<'a, Result<Page, Failure>> {
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<Names, Failure>> {
         Box::pin(async move {
-            let connections = [Arc::clone(&self.connection)];
-            let ask = |calls| self.run_all(calls);
-            inspect::page(&connections, &ask, &self.prefix, prefix, after).await
+            let start = inspect::Position::default();
+            let position = cursor.map_or(Ok(&start), Cursor::position)?;
+            let found = inspect::scan(&self.connection, &self.prefix, prefix, position).await;
+            found.map(|(names, next)| (names, next.map(Cursor::new)))
         })
     }
 
-    fn scanner(&self) -> Option<&dyn Scanner> {
-        Some(self)
-    }
-
-    fn queue(&self) -> Option<&dyn Queue> {
-        self.has_queue().then_some(self)
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
+        Box::pin(async move {
+            inspect::statuses(&|calls| self.run_all(calls), &self.prefix, names).await
+        })
     }
 
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
@@ -366,27 +402,6 @@ impl Session for RedisSession {
                     .await;
             }
             Ok(done)
-        })
-    }
-}
-
-impl Scanner for RedisSession {
-    fn names<'a>(
-        &'a self,
-        prefix: &'a str,
-        cursor: Option<&'a Cursor>,
-    ) -> Reply<'a, Result<(Vec<Name>, Option<Cursor>), Failure>> {
-        Box::pin(async move {
-            let start = inspect::Position::default();
-            let position = cursor.map_or(Ok(&start), Cursor::position)?;
-            let found = inspect::scan(&self.connection, &self.prefix, prefix, position).await;
-            found.map(|(names, next)| (names, next.map(Cursor::new)))
-        })
-    }
-
-    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
-        Box::pin(async move {
-            inspect::statuses(&|calls| self.run_all(calls), &self.prefix, names).await
         })
     }
 }

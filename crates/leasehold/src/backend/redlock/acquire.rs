@@ -19,7 +19,6 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    hedge::Context,
     node::{Place, Queueing},
 };
 
@@ -88,10 +87,7 @@ impl Redlock {
     fn call<'a>(&self, request: &'a Request) -> Call<'a> {
         let clock = &self.nodes.settings.clock;
         let began = clock.now();
-        let give_up = request
-            .wait
-            .and(Context::current().give_up)
-            .unwrap_or(began);
+        let give_up = request.wait.map_or(began, |wait| wait.give_up);
         let ticket = request.wait.and_then(|wait| wait.ticket);
         Call {
             request,

@@ -90,12 +90,7 @@ impl Poll<'_> {
         let clock = &self.nodes.settings.clock;
         let mut votes = Round::voters(self.nodes, &self.voters, |_, session| {
             let (request, queueing) = (Arc::clone(&self.request), self.queueing);
-            async move {
-                match session.queue().filter(|_| request.wait.is_some()) {
-                    Some(queue) => queue.vote(&request, queueing).await,
-                    None => Ok((session.vote(&request).await?, QueueState::default())),
-                }
-            }
+            async move { session.vote(&request, queueing).await }
         })
         .cancel_on_drop();
         loop {

@@ -9,7 +9,7 @@ use super::{
     round::{Round, Timeout},
     voter::Voter,
 };
-use crate::backend::{Failure, Page, hedge::Context, node::Session};
+use crate::backend::{Failure, hedge::Context, node::Session};
 
 /// What each node answered, in their order; `None` where there was no answer.
 pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
@@ -155,43 +155,23 @@ pub(super) async fn one(nodes: &Arc<Nodes>, name: &Name) -> Result<Status, Failu
     Ok(Status::new(name.as_str().into(), holders, Vec::new()).with_nodes(views))
 }
 
-/// A page of names, which each node gives in order.
-pub(super) async fn list(
-    nodes: &Arc<Nodes>,
-    prefix: &str,
-    after: Option<&str>,
-) -> Result<Page, Failure> {
-    let pages = ask(nodes, |session| {
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        async move { session.list(&prefix, after.as_deref()).await }
-    });
-    Ok(merge(nodes, pages.await?))
-}
-
-/// What a majority says by these `pages`, as far as all of them have got.
-pub(super) fn merge(nodes: &Nodes, pages: Answers<Page>) -> Page {
-    let next = |page: &Option<Result<Page, Failure>>| page.as_ref()?.as_ref().ok()?.next.clone();
-    let next = pages.iter().filter_map(next).min();
-    // Of a name that is on no page of a node, that node says that it is free.
+/// The names that a majority holds, by the statuses that each node has `found`.
+pub(super) fn merge(nodes: &Nodes, found: Answers<Vec<Status>>) -> Vec<Status> {
+    // A node that has not found a name says that it is free.
     let free =
-        |page: Result<&Page, &Failure>| page.map(|_| Status::default()).map_err(Clone::clone);
-    let silent: Answers<Status> = pages
-        .iter()
-        .map(|it| it.as_ref().map(|it| free(it.as_ref())))
-        .collect();
+        |it: &Result<_, Failure>| it.as_ref().map(|_| Status::default()).map_err(Clone::clone);
+    let silent: Answers<Status> = found.iter().map(|it| it.as_ref().map(free)).collect();
     let silent = words(nodes, &silent);
     let mut views: BTreeMap<String, Vec<NodeView>> = BTreeMap::new();
-    for (at, page) in pages.into_iter().enumerate() {
-        for status in page.into_iter().flatten().flat_map(|page| page.entries) {
-            if next.as_ref().is_none_or(|next| status.name <= *next) {
-                let views = views.entry(status.name);
-                views.or_insert_with(|| silent.clone())[at].holders = Some(status.holders);
-            }
+    for (at, statuses) in found.into_iter().enumerate() {
+        for status in statuses.into_iter().flatten().flatten() {
+            let views = views.entry(status.name);
+            views.or_insert_with(|| silent.clone())[at].holders = Some(status.holders);
         }
     }
     let entry = |(name, views): (String, Vec<NodeView>)| {
         Status::new(name, holders(nodes, &views), Vec::new())
     };
-    let held = views.into_iter().map(entry).filter(|it| !it.is_free());
-    Page::new(held.collect(), next)
+    let entries = views.into_iter().map(entry);
+    entries.filter(|it| !it.is_free()).collect()
 }

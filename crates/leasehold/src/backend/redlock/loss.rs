@@ -7,14 +7,10 @@ use leasehold_core::{
     quorum::{Defeat, pause::Rival},
 };
 
-use super::{
-    nodes::Nodes,
-    release::{Notify, Release},
-    round::Round,
-    voter::Voter,
-};
+use super::{nodes::Nodes, release::Release, round::Round, voter::Voter};
 use crate::backend::{
     Failure, Sent,
+    node::Notify,
     node::{QueueState, Vote},
 };
 

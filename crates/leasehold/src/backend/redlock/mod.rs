@@ -39,8 +39,8 @@ use tokio_util::sync::DropGuard;
 pub use self::config::{Config, Settings};
 use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, state::lock, streaks::Streaks};
 use super::{
-    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, HandOff, Page,
-    Replies, ScanStep, listing,
+    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, HandOff, Replies,
+    ScanStep,
     node::{Node, Unmarked},
 };
 use crate::clock::Clock;
@@ -193,11 +193,7 @@ impl Backend for Redlock {
         self.queue.take_place(owner)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.renew_in_parts(renewals).await.answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         self.nodes.await_voters(self.nodes.round_timeout).await;
         renew::many(&self.nodes, renewals).await
     }
@@ -231,15 +227,8 @@ impl Backend for Redlock {
         inspect::one(&self.nodes, name).await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        inspect::list(&self.nodes, prefix, after).await
-    }
-
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        match scan::step(&self.nodes, prefix, cursor).await? {
-            Some(step) => Ok(step),
-            None => listing::paged(self, prefix, cursor).await,
-        }
+        scan::step(&self.nodes, prefix, cursor).await
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

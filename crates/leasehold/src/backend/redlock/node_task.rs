@@ -16,7 +16,7 @@ use super::{
 use crate::backend::{
     Activity, Failure,
     common::activity::InUse,
-    node::{Session, Unmarked},
+    node::{Notify, Session, Unmarked},
 };
 
 /// How often a node is greeted again, to check its clock.
@@ -168,7 +168,7 @@ impl NodeTask {
         let next = || self.member().state().next_release(self.now());
         while let Some(release) = next() {
             if session
-                .leave(&release.name, &release.owner, true)
+                .release(&release.name, &release.owner, Notify::All)
                 .await
                 .is_err()
             {

@@ -45,12 +45,7 @@ impl WaitQueue {
         let shared = Arc::new(request.clone());
         let mut round = Round::voters(&self.nodes, &self.nodes.voters(), |_, session| {
             let request = Arc::clone(&shared);
-            async move {
-                match session.queue() {
-                    Some(queue) => queue.listen(&request).await,
-                    None => session.listen(&request.name).await.map(|()| false),
-                }
-            }
+            async move { session.listen(&request).await }
         });
         let mut timeout = Timeout::new(&self.nodes.settings.clock, timeout);
         for _ in 0..self.nodes.size.majority() {
@@ -96,11 +91,7 @@ impl WaitQueue {
         let voters = self.nodes.responsive(self.nodes.voters());
         let round = Round::voters(&self.nodes, &voters, |_, session| {
             let (name, owner) = (name.clone(), owner.clone());
-            async move {
-                if let Some(queue) = session.queue() {
-                    queue.withdraw(&name, &owner, ticket).await;
-                }
-            }
+            async move { session.withdraw(&name, &owner, ticket).await }
         });
         round.send();
     }

@@ -12,7 +12,11 @@ use super::{
     streaks,
     voter::{Exclusion, Voter},
 };
-use crate::backend::{Failure, hedge::Context, node::Session};
+use crate::backend::{
+    Failure,
+    hedge::Context,
+    node::{Notify, Session},
+};
 
 /// The end of a lease, on every node by itself.
 pub(super) struct Release {
@@ -20,18 +24,6 @@ pub(super) struct Release {
     name: Name,
     owner: Owner,
     notify: Notify,
-}
-
-/// Which waiters a release wakes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Notify {
-    Nobody,
-    All,
-    /// The first behind the releaser's own `ticket`, which votes after the `delay`.
-    Next {
-        ticket: Option<u64>,
-        delay: Duration,
-    },
 }
 
 impl Notify {
@@ -67,12 +59,7 @@ impl Release {
             gone.await;
             session.ended().await;
         };
-        let request = match (self.notify, session.queue()) {
-            (Notify::Next { ticket, delay }, Some(queue)) => {
-                queue.release(&self.name, &self.owner, ticket, delay)
-            }
-            (notify, _) => session.leave(&self.name, &self.owner, notify != Notify::Nobody),
-        };
+        let request = session.release(&self.name, &self.owner, self.notify);
         let answer = tokio::select! { biased;
             answer = request => answer,
             () = abandoned => Err(Failure::no_answer("the connection was lost")),

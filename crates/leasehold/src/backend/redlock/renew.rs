@@ -15,7 +15,11 @@ use super::{
     voter::{Voter, absent},
 };
 use crate::{
-    backend::{Failure, Replies, Sent, hedge, node::Session, replies::Answers},
+    backend::{
+        Failure, Replies, Sent, hedge,
+        node::{Notify, Session},
+        replies::Answers,
+    },
     error::ErrorKind,
     task::{JoinSet, spawn},
 };
@@ -230,7 +234,7 @@ async fn restore_on(nodes: &Nodes, at: usize, session: &dyn Session, mut claims:
         let (name, node) = (&claim.name, &nodes.members[at].address);
         // A release in between may have been there first.
         if !leases.contains(&claim.owner) {
-            let _ = session.leave(name, &claim.owner, true).await;
+            let _ = session.release(name, &claim.owner, Notify::All).await;
         } else if let Ok(Renewed::Renewed(_)) = planted {
             leases.note(&claim.owner, at, true);
             tracing::info!(%name, node, "restored the lease on a node that lacked it");

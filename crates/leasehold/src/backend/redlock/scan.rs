@@ -13,10 +13,7 @@ use super::{
     nodes::Nodes,
     state::lock,
 };
-use crate::backend::{
-    Cursor, Failure, Page, ScanStep,
-    node::{Scanner, Session},
-};
+use crate::backend::{Cursor, Failure, ScanStep, node::Session};
 
 #[derive(Clone)]
 enum Progress {
@@ -35,29 +32,22 @@ struct Position {
     latest: Arc<[Name]>,
 }
 
-/// The next step; `None` if the nodes can only be listed in pages.
 pub(super) async fn step(
     nodes: &Arc<Nodes>,
     prefix: &str,
     cursor: Option<&Cursor>,
-) -> Result<Option<ScanStep>, Failure> {
+) -> Result<ScanStep, Failure> {
     if let Some(cursor) = cursor {
-        return match cursor.position() {
-            Ok(position) => advance(nodes, prefix, position).await.map(Some),
-            Err(_) => Ok(None),
-        };
+        return advance(nodes, prefix, cursor.position()?).await;
     }
     let sessions = inspect::connected(nodes).await;
-    if sessions.iter().flatten().any(|it| it.scanner().is_none()) {
-        return Ok(None);
-    }
     let start = Position {
         progress: vec![Progress::Start; sessions.len()],
         sessions,
         seen: Arc::default(),
         latest: Arc::default(),
     };
-    advance(nodes, prefix, &start).await.map(Some)
+    advance(nodes, prefix, &start).await
 }
 
 async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<ScanStep, Failure> {
@@ -65,8 +55,8 @@ async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<Sc
         let (prefix, progress) = (prefix.to_owned(), from.progress[at].clone());
         async move {
             match progress {
-                Progress::Start => scanner(&*session)?.names(&prefix, None).await,
-                Progress::At(it) => scanner(&*session)?.names(&prefix, Some(&it)).await,
+                Progress::Start => session.scan(&prefix, None).await,
+                Progress::At(it) => session.scan(&prefix, Some(&it)).await,
                 Progress::Done => Ok((Vec::new(), None)),
             }
         }
@@ -86,13 +76,13 @@ async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<Sc
     };
     let mut entries = Vec::new();
     if !latest.is_empty() {
-        let pages = inspect::ask_among(nodes, sessions.clone(), |_, session| {
+        let statuses = inspect::ask_among(nodes, sessions.clone(), |_, session| {
             let names = Arc::clone(&latest);
-            async move { Ok(Page::new(scanner(&*session)?.statuses(&names).await?, None)) }
+            async move { session.statuses(&names).await }
         });
-        let pages = pages.await?;
-        sessions = answering(&sessions, &pages);
-        entries = inspect::merge(nodes, pages).entries;
+        let statuses = statuses.await?;
+        sessions = answering(&sessions, &statuses);
+        entries = inspect::merge(nodes, statuses);
     }
     let mut states = sessions.iter().zip(&progress);
     let goes_on = states.any(|it| matches!(it, (Some(_), Progress::At(_))));
@@ -113,9 +103,4 @@ fn answering<T>(
     let pairs = sessions.iter().zip(answers);
     let kept = pairs.map(|(it, answer)| it.clone().filter(|_| matches!(answer, Some(Ok(_)))));
     kept.collect()
-}
-
-fn scanner(session: &dyn Session) -> Result<&dyn Scanner, Failure> {
-    let scanner = session.scanner();
-    scanner.ok_or_else(|| Failure::unsupported("the node cannot be scanned"))
 }

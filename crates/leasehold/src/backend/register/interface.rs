@@ -122,54 +122,32 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Up to some hundred keys that begin with `prefix` and come after `after`, in an order that
-    /// stays; none when that was all.
-    fn keys(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
-
-    /// One step of a pass over the [`keys`](Self::keys), in any order.
-    #[doc(hidden)]
-    fn scan_keys(
+    /// One step of a pass over the keys that begin with `prefix`: some hundred at most, in any order.
+    fn scan(
         &self,
         prefix: &str,
         cursor: Option<&Cursor>,
-    ) -> impl Future<Output = Result<ScannedKeys<Self::Version>, Failure>> + Send {
-        async move {
-            let keys = self.keys(prefix, Cursor::text(cursor)?).await?;
-            let next = keys.last().cloned().map(Cursor::new);
-            Ok((keys.into_iter().map(|key| (key, None)).collect(), next))
-        }
-    }
+    ) -> impl Future<Output = Result<ScannedKeys<Self::Version>, Failure>> + Send;
 
-    /// Up to some hundred keys that nobody has written for long: what is left there of locks that
-    /// nobody asks for any more is cleared away. None where values are never removed.
-    fn silent(&self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
-        async { Ok(Vec::new()) }
-    }
-
-    /// [`silent`](Self::silent) for a bounded number of keys at one end of `range`. Also returns the
-    /// last key that it has examined, unless that was all. A store in which many keys can pile up
-    /// implements this.
-    #[doc(hidden)]
-    fn silent_in(
+    /// Keys that nobody has written for long, whose expired holders and waiters are then cleared
+    /// away. A store in which many can pile up examines a bounded number at one end of `range`, and
+    /// also returns the last of those, unless that was all.
+    fn stale_keys(
         &self,
         range: &SweepRange,
     ) -> impl Future<Output = Result<(Vec<String>, Option<String>), Failure>> + Send {
         let _ = range;
-        async { Ok((self.silent().await?, None)) }
+        async { Ok((Vec::new(), None)) }
     }
 
-    /// Removes the values that have been free for long, unless [`silent_in`](Self::silent_in) does.
+    /// Removes the values that have been free for long, unless [`stale_keys`](Self::stale_keys) does.
     #[doc(hidden)]
     fn purge(&self) -> impl Future<Output = Result<(), Failure>> + Send {
         async { Ok(()) }
     }
 
     /// Whether a client may forget its own minimum holds. That needs ages that are precise to a round
-    /// trip, and a [`silent`](Self::silent) that finds expired holds.
+    /// trip, and a [`stale_keys`](Self::stale_keys) that finds expired holds.
     #[doc(hidden)]
     fn can_forget_holds(&self) -> bool {
         false
@@ -213,7 +191,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
 }
 
 /// Keys, each with its current value if that needs no read, and where their scan continues.
-pub(crate) type ScannedKeys<V> = (Vec<(String, Option<Found<V>>)>, Option<Cursor>);
+pub type ScannedKeys<V> = (Vec<(String, Option<Found<V>>)>, Option<Cursor>);
 
 /// How often clients ask for something.
 #[derive(Clone, Copy, Debug)]
@@ -261,7 +239,7 @@ pub struct Found<V> {
 /// How many fencing tokens one write uses up at most.
 pub const TOKENS_A_WRITE: u64 = 64;
 
-/// How many rows one step of [`Register::silent_in`] examines.
+/// How many rows one step of [`Register::stale_keys`] examines.
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) const SWEEP_STEP: usize = 512;
 

@@ -7,7 +7,7 @@ use super::{
     store::{Shared, closed},
 };
 use crate::{
-    backend::{Cursor, Failure, Name, Page, ScanStep, Status},
+    backend::{Cursor, Failure, Name, ScanStep, Status},
     error::ErrorKind,
     task::spawn_on,
 };
@@ -16,30 +16,13 @@ use crate::{
 const AT_A_TIME: usize = 64;
 
 impl<R: Register> Shared<R> {
-    pub(super) async fn page(
-        self: &Arc<Self>,
-        prefix: &str,
-        after: Option<&str>,
-    ) -> Result<Page, Failure> {
-        let own = &*self.prefix;
-        let (prefix, after) = (
-            format!("{own}{prefix}"),
-            after.map(|it| format!("{own}{it}")),
-        );
-        let keys = self.register.keys(&prefix, after.as_deref()).await?;
-        let next = keys.iter().rev().find_map(|key| key.strip_prefix(own));
-        let next = next.map(str::to_owned);
-        let entries = self.in_use(keys.into_iter().map(|key| (key, None)).collect());
-        Ok(Page::new(entries.await?, next))
-    }
-
     pub(super) async fn scan_step(
         self: &Arc<Self>,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScanStep, Failure> {
         let prefix = format!("{}{prefix}", self.prefix);
-        let (keys, next) = self.register.scan_keys(&prefix, cursor).await?;
+        let (keys, next) = self.register.scan(&prefix, cursor).await?;
         let count = keys.len();
         let mut step = ScanStep::new(self.in_use(keys).await?, next);
         step.free = count - step.entries.len();

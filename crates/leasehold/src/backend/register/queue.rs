@@ -14,7 +14,7 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{execute::contended, interface::TOKENS_A_WRITE};
-use crate::backend::{Failure, Name, Owner, hedge::Context};
+use crate::backend::{Failure, Name, Owner};
 
 /// How many commands share one write.
 const ROUND: usize = TOKENS_A_WRITE as usize - 1;
@@ -367,10 +367,11 @@ fn begins_wait(command: &Command) -> bool {
 
 /// Until when the caller of `command` would back off.
 fn backoff_deadline(command: &Command) -> Instant {
-    let deadline = Context::current()
-        .backoff_deadline
-        .filter(|_| begins_wait(command));
-    deadline.unwrap_or(Instant::ORIGIN)
+    let wait = match command {
+        Command::Acquire(it) if begins_wait(command) => it.wait,
+        _ => None,
+    };
+    wait.map_or(Instant::ORIGIN, |it| it.backoff_deadline)
 }
 
 const fn owner(command: &Command) -> Option<&Owner> {

@@ -26,10 +26,10 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        Grant, HandOff, Holder, Name, Owner, Page, Released, Renewal, Renewed, Replies, Reply,
-        Request, ScanStep, Status,
+        Grant, HandOff, Holder, Name, Owner, Released, Renewal, Renewed, Replies, Reply, Request,
+        ScanStep, Status,
         common::{listeners::Listeners, setters::setters},
-        hedge::{Context, Latency},
+        hedge::Latency,
     },
     clock::Clock,
     random::Random,
@@ -320,7 +320,6 @@ impl<R: Register> Backend for RegisterStore<R> {
         let mut request = request.clone();
         if let Some(wait) = &mut request.wait {
             wait.patience = shared.conditions().patience(wait.patience, pace.patience);
-            wait.give_up = Context::current().give_up.unwrap_or(Instant::MAX);
         }
         if let Some(parked) = shared.overflow.intercept(&mut request, shared.now()) {
             return Ok(parked);
@@ -346,11 +345,7 @@ impl<R: Register> Backend for RegisterStore<R> {
         Ok(attempt)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.renew_in_parts(renewals).await.answers
-    }
-
-    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         for adopted in renewals
             .iter()
             .filter(|it| !self.shared.listeners.knows(&it.owner))
@@ -412,13 +407,6 @@ impl<R: Register> Backend for RegisterStore<R> {
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         self.read(|shared| shared.status(name.clone())).await
-    }
-
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let prefix = prefix.to_owned();
-        let after = after.map(str::to_owned);
-        self.read(|shared| async move { shared.page(&prefix, after.as_deref()).await })
-            .await
     }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {

@@ -50,7 +50,7 @@ impl<R: Register> Shared<R> {
     pub(super) async fn walk(self: &Arc<Self>) -> Result<(), Failure> {
         let (mut range, mut pause) = (SweepRange::default(), PAUSE.0);
         loop {
-            let (keys, last) = catch_panic(self.register.silent_in(&range)).await??;
+            let (keys, last) = catch_panic(self.register.stale_keys(&range)).await??;
             let own = keys.iter().filter_map(|it| it.strip_prefix(&*self.prefix));
             let names = Vec::from_iter(own.filter_map(|it| Name::new(it).ok()));
             self.clear(&names).await;

@@ -10,7 +10,7 @@ use leasehold_core::{Label, Mode, Ttl, Wait};
 
 use super::*;
 use crate::{
-    backend::{Attempt, Backend, ClientId, Failure, Name, Owner, Released, Request, Sent},
+    backend::{Attempt, Backend, ClientId, Cursor, Failure, Name, Owner, Released, Request, Sent},
     clock::Clock,
     random::Random,
 };
@@ -101,10 +101,16 @@ impl Register for Cells {
         Ok(state.make(write))
     }
 
-    async fn keys(&self, _: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let first = after.map_or(0, |it| it.parse::<u32>().unwrap() + 1);
+    async fn scan(
+        &self,
+        _: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        let first = Cursor::text(cursor)?.map_or(0, |it| it.parse::<u32>().unwrap() + 1);
         let keys = first..self.0.lock().unwrap().free_keys;
-        Ok(keys.take(256).map(|it| format!("{it:09}")).collect())
+        let keys = Vec::from_iter(keys.take(256).map(|it| (format!("{it:09}"), None)));
+        let next = keys.last().map(|(key, _)| Cursor::new(key.clone()));
+        Ok((keys, next))
     }
 
     fn can_forget_holds(&self) -> bool {
@@ -175,7 +181,7 @@ async fn renewals_of_one_name_cost_one_write() {
         ));
     }
     let before = cells.0.lock().unwrap().writes;
-    let renewed = store.renew(&renewals).await;
+    let renewed = store.renew(&renewals).await.answers;
     assert!(renewed.iter().all(Result::is_ok), "{renewed:?}");
     assert_eq!(cells.0.lock().unwrap().writes, before + 1);
 }

@@ -6,41 +6,27 @@ use leasehold_core::Name;
 
 use super::{keys, read, steps::Nodes, transport::Transport};
 use crate::backend::{
-    Cursor, Failure, ScanStep,
-    ordered_queue::{self, OrderedQueue, Queue, QueueStore as _},
+    Cursor, Failure,
+    ordered_queue::{Queue, QueueStore as _},
 };
 
-/// How many names a page of a listing looks at.
+/// How many names a step of a scan looks at.
 const PAGE: usize = 200;
-
-pub(super) async fn list(
-    nodes: &Nodes<impl Transport>,
-    prefix: &str,
-    after: Option<&str>,
-) -> Result<(Vec<Queue>, Option<String>), Failure> {
-    let mut names = names(nodes, prefix).await?;
-    names.retain(|name| Some(name.as_str()) > after);
-    let more = names.len() > PAGE;
-    names.truncate(PAGE);
-    let next = names.last().filter(|_| more).map(|it| it.as_str().into());
-    Ok((nodes.read(&names, true).await?, next))
-}
 
 /// ZooKeeper lists only all children at once, so the cursor keeps them, with the index of the next.
 pub(super) async fn scan(
-    line: &OrderedQueue<Nodes<impl Transport>>,
+    nodes: &Nodes<impl Transport>,
     prefix: &str,
     cursor: Option<&Cursor>,
-) -> Result<ScanStep, Failure> {
-    let nodes = &line.steps;
+) -> Result<(Vec<Queue>, Option<Cursor>), Failure> {
     let (names, from): (Arc<[Name]>, usize) = match cursor {
         Some(cursor) => cursor.position().cloned()?,
         None => (nodes.authorized(|| names(nodes, prefix)).await?.into(), 0),
     };
     let to = names.len().min(from + PAGE);
-    let entries = ordered_queue::statuses(line, &names[from..to]).await?;
+    let queues = nodes.read(&names[from..to], true).await?;
     let next = (to < names.len()).then(|| Cursor::new((names, to)));
-    Ok(ScanStep::new(entries, next))
+    Ok((queues, next))
 }
 
 /// The names that begin with `prefix` and have a node, sorted.

@@ -131,14 +131,6 @@ impl Backend for ZooKeeper {
 
     ordered_queue::delegate!();
 
-    async fn scan(
-        &self,
-        prefix: &str,
-        cursor: Option<&backend::Cursor>,
-    ) -> Result<backend::ScanStep, Failure> {
-        inspect::scan(&self.line, prefix, cursor).await
-    }
-
     async fn ping(&self) -> Result<(), Failure> {
         let nodes = &self.line.steps;
         let session = nodes.sessions.current().await?;

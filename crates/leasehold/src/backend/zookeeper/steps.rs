@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure,
+        Cursor, Failure,
         ordered_queue::{
             Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Session as _, Who,
             unique,
@@ -279,12 +279,12 @@ impl<T: Transport> QueueStore for Nodes<T> {
         }
     }
 
-    async fn list(
+    async fn scan(
         &self,
         prefix: &str,
-        after: Option<&str>,
-    ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-        self.authorized(|| inspect::list(self, prefix, after)).await
+        cursor: Option<&Cursor>,
+    ) -> Result<(Vec<Queue>, Option<Cursor>), Failure> {
+        inspect::scan(self, prefix, cursor).await
     }
 }
 

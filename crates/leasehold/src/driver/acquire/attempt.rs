@@ -60,12 +60,7 @@ impl<'a> Acquiring<'a> {
         // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
-            let context = hedge::Context {
-                give_up: Some(give_up),
-                ..hedge::Context::backing_off_until(self.deadlines.backoff())
-            };
-            let call = context.scope(shared.backend.acquire(&request));
-            tokio::pin!(call);
+            let mut call = shared.backend.acquire(&request);
             loop {
                 tokio::select! { biased;
                     answer = &mut call => break Ok(answer),

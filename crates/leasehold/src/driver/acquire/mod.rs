@@ -160,6 +160,7 @@ impl<'a> Acquiring<'a> {
             drift: settings.drift,
             waits: deadlines.waits(),
             give_up: deadlines.give_up(),
+            backoff_deadline: deadlines.backoff(),
             renews: spec.renew != Renew::Never,
             fresh_owners: shared.backend.capabilities().fresh_owners,
         };

@@ -135,7 +135,7 @@ impl<'a> Round<'a> {
         let sent = shared.clock.now();
         let (positions, renewals) = self.refresh(sent);
         if !renewals.is_empty() {
-            let replies = decided.until_polled(caught(shared.backend.renew_in_parts(&renewals)));
+            let replies = decided.until_polled(caught(shared.backend.renew(&renewals)));
             let mut replies = replies.await.unwrap_or_default();
             let missing = || Err(shared.no_answer("the renewal"));
             replies.answers.resize_with(renewals.len(), missing);

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Name, Owner, Page, Released, Renewal, Renewed, Request, Sent, Status,
+        Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, Event, Events,
+        Failure, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Sent, Status,
         common::warnings::Acknowledged, memory::Memory,
     },
     clock::Clock,
@@ -266,13 +266,13 @@ impl Backend for Shaky {
         Backend::acquire_all(&self.memory, requests).await
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         self.line().renewal_calls += 1;
         let denied = self.line().denied;
         let is_denied = |it: &Renewal| denied.is_some_and(|so| it.name.as_str().starts_with(so));
         if renewals.iter().any(is_denied) {
             let failure = Failure::new(ErrorKind::Denied, Sent::No, "no access to a key");
-            return vec![Err(failure); renewals.len()];
+            return vec![Err(failure); renewals.len()].into();
         }
         let between = self.line().between.take();
         if let Some(BoxedWork(mut work)) = between
@@ -286,15 +286,15 @@ impl Backend for Shaky {
         let fate = self.line().next(Call::Renew);
         let answers = self.pass_as(fate, Backend::renew(&self.memory, renewals));
         match answers.await {
-            Ok(answers) if matches!(fate, InjectedFault::NotOurs(_)) => {
-                answers.iter().map(|_| Ok(Renewed::NotOurs)).collect()
+            Ok(replies) if matches!(fate, InjectedFault::NotOurs(_)) => {
+                replies.map(|_, _| Ok(Renewed::NotOurs))
             }
-            Ok(mut answers) if matches!(fate, InjectedFault::Partial(_)) => {
-                answers[0] = Err(Failure::no_answer("timeout"));
-                answers
+            Ok(mut replies) if matches!(fate, InjectedFault::Partial(_)) => {
+                replies.answers[0] = Err(Failure::no_answer("timeout"));
+                replies
             }
-            Ok(answers) => answers,
-            Err(failure) => renewals.iter().map(|_| Err(failure.clone())).collect(),
+            Ok(replies) => replies,
+            Err(failure) => vec![Err(failure); renewals.len()].into(),
         }
     }
 
@@ -324,7 +324,7 @@ impl Backend for Shaky {
     async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         let renewals = std::slice::from_ref(renewal);
         let execute = Backend::renew(&self.memory, renewals);
-        let mut answers = self.pass(Call::Downgrade, execute).await?;
+        let mut answers = self.pass(Call::Downgrade, execute).await?.answers;
         answers.pop().expect("one answer for each")
     }
 
@@ -334,8 +334,8 @@ impl Backend for Shaky {
         Backend::inspect(&self.memory, name).await
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        Backend::list(&self.memory, prefix, after).await
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        Backend::scan(&self.memory, prefix, cursor).await
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

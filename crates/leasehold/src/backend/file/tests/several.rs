@@ -119,7 +119,7 @@ async fn detached_leases_and_minimum_holds_outlive_the_process() {
     assert_eq!(b.status("detached").await.holders.len(), 1);
     assert_eq!(b.status("kept").await.holders[0].kind, HolderKind::Kept);
     assert!(b.status("bound").await.is_free());
-    let renewed = b.file.renew(&[renewal(&detached, grant)]).await;
+    let renewed = b.file.renew(&[renewal(&detached, grant)]).await.answers;
     assert!(matches!(renewed[..], [Ok(Renewed::Renewed(_))]));
     assert_eq!(b.release(&detached).await, Released::Released);
 }
@@ -148,9 +148,9 @@ async fn pages_follow_the_bytes_of_names_and_take_prefixes_literally() {
     }
     let _ = home.open().await.take("n%_elsewhere").await;
     let mut found = Vec::new();
-    let mut after: Option<String> = None;
+    let mut after = None;
     loop {
-        let page = a.file.list("n%_", after.as_deref()).await.unwrap();
+        let page = a.file.scan("n%_", after.as_ref()).await.unwrap();
         assert!(page.entries.len() <= 256);
         found.extend(page.entries.into_iter().map(|status| status.name));
         after = page.next;

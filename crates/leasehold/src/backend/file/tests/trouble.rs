@@ -90,7 +90,7 @@ async fn a_removed_session_file_ends_the_session_and_says_so() {
     let (request, grant) = a.take("x").await;
     let sessions = home.0.path().join("locks.db.d");
     fs::remove_dir_all(&sessions).unwrap();
-    let renewed = a.file.renew(&[renewal(&request, grant)]).await;
+    let renewed = a.file.renew(&[renewal(&request, grant)]).await.answers;
     assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
     assert_eq!(a.event().await, Event::SessionLost);
     let failure = a.file.acquire(&a.request("y")).await.unwrap_err();
@@ -134,7 +134,7 @@ async fn a_holder_is_told_before_a_replaced_database_can_be_opened() {
         "the event is still unread"
     );
     let _b = open_after_loss(&home, &mut a).await;
-    let renewed = a.file.renew(&[renewal(&request, grant)]).await;
+    let renewed = a.file.renew(&[renewal(&request, grant)]).await.answers;
     assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
 }
 

@@ -8,7 +8,7 @@ use super::{RedisSession, free};
 use crate::{
     backend::{
         Failure,
-        node::{Queue, QueueState, Queueing, Reply, Session, Vote},
+        node::{QueueState, Queueing, Vote},
         redis::{
             reply,
             script::{Call, LEAVE, Script, VOTE},
@@ -41,73 +41,59 @@ impl RedisSession {
 
     /// The server denies a whole script for one key. If the `plain` request passes where the queue's
     /// was denied, this session does without the queue.
-    async fn fall_back<T>(&self, plain: Reply<'_, Result<T, Failure>>) -> Result<T, Failure> {
+    async fn fall_back<T>(
+        &self,
+        plain: impl Future<Output = Result<T, Failure>> + Send,
+    ) -> Result<T, Failure> {
         plain
             .await
             .inspect(|_| self.is_queue_denied.store(true, Relaxed))
     }
-}
 
-impl Queue for RedisSession {
-    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
-        Box::pin(async move {
-            let (releases, turns) = tokio::join!(
-                self.subscribe(self.prefix.news(&request.name)),
-                self.subscribe(self.prefix.channel(&request.owner.client())),
-            );
-            Ok(releases? && turns?)
-        })
-    }
-
-    fn vote<'a>(
-        &'a self,
-        request: &'a Request,
+    pub(super) async fn vote_in_queue(
+        &self,
+        request: &Request,
         how: Queueing,
-    ) -> Reply<'a, Result<(Vote, QueueState), Failure>> {
-        Box::pin(async move {
-            let call = self.with_vote(self.queue_call(&VOTE, &request.name), request);
-            let mut call = call.arg(if how.yields { "1" } else { "" });
-            if let Some(place) = how.place {
-                call = call
-                    .arg(waiter(&request.owner, place.ticket))
-                    .number(place.number)
-                    .number(how.usable_for.as_millis().try_into().unwrap_or(u64::MAX));
+    ) -> Result<(Vote, QueueState), Failure> {
+        let call = self.with_vote(self.queue_call(&VOTE, &request.name), request);
+        let mut call = call.arg(if how.yields { "1" } else { "" });
+        if let Some(place) = how.place {
+            call = call
+                .arg(waiter(&request.owner, place.ticket))
+                .number(place.number)
+                .number(how.usable_for.as_millis().try_into().unwrap_or(u64::MAX));
+        }
+        match self.run(&call).await {
+            Ok(answer) => Ok((reply::vote(&answer)?, reply::queue_state(&answer))),
+            Err(failure) if failure.kind() == ErrorKind::Denied => {
+                self.fall_back(self.plain_vote(request)).await
             }
-            match self.run(&call).await {
-                Ok(answer) => Ok((reply::vote(&answer)?, reply::queue_state(&answer))),
-                Err(failure) if failure.kind() == ErrorKind::Denied => {
-                    let vote = self.fall_back(Session::vote(self, request)).await?;
-                    Ok((vote, QueueState::default()))
-                }
-                Err(failure) => Err(failure),
-            }
-        })
+            Err(failure) => Err(failure),
+        }
     }
 
-    fn release<'a>(
-        &'a self,
-        name: &'a Name,
-        owner: &'a Owner,
+    pub(super) async fn release_to_next(
+        &self,
+        name: &Name,
+        owner: &Owner,
         ticket: Option<u64>,
         delay: Duration,
-    ) -> Reply<'a, Result<Released, Failure>> {
-        Box::pin(async move {
-            let call = self.leave_call(name, owner.as_str(), owner, ticket);
-            match self.run(&call.number(delay.subsec_millis().into())).await {
-                Err(failure) if failure.kind() == ErrorKind::Denied => {
-                    self.fall_back(self.leave(name, owner, true)).await
-                }
-                answer => Ok(reply::released(&answer?)?.0),
+    ) -> Result<Released, Failure> {
+        let call = self.leave_call(name, owner.as_str(), owner, ticket);
+        match self.run(&call.number(delay.subsec_millis().into())).await {
+            Err(failure) if failure.kind() == ErrorKind::Denied => {
+                self.fall_back(self.plain_release(name, owner, true)).await
             }
-        })
+            answer => Ok(reply::released(&answer?)?.0),
+        }
     }
 
-    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()> {
-        Box::pin(async move {
+    pub(super) async fn leave_queue(&self, name: &Name, owner: &Owner, ticket: u64) {
+        if self.has_queue() {
             let call = self.leave_call(name, "", owner, Some(ticket));
             // If this fails, the place expires.
             let _ = self.run(&call.number(0)).await;
-        })
+        }
     }
 }
 

@@ -60,8 +60,12 @@ impl Register for Pooler {
         self.send(self.cells.write(changes)).await
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 
     fn has_cheap_reads(&self) -> bool {

@@ -68,7 +68,7 @@ async fn each_call_of_a_round_has_its_own_time_limit() {
     };
     let renews = async {
         sleep(SECOND).await;
-        let failure = store.renew(&[renewal]).await.remove(0).unwrap_err();
+        let failure = store.renew(&[renewal]).await.answers.remove(0).unwrap_err();
         assert_eq!(
             (failure.sent(), began.elapsed().as_secs()),
             (Sent::Maybe, 3)

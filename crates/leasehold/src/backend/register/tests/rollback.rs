@@ -36,8 +36,12 @@ impl Register for Objects {
             .await
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 
     fn keeps_free_values(&self) -> bool {
@@ -83,7 +87,7 @@ async fn try_lock(store: &Store, number: u128, mode: Mode) -> Option<Renewal> {
 
 async fn renews(store: &Store, held: &Renewal) -> bool {
     matches!(
-        store.renew(std::slice::from_ref(held)).await[..],
+        store.renew(std::slice::from_ref(held)).await.answers[..],
         [Ok(Renewed::Renewed(_))]
     )
 }

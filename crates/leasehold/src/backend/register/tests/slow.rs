@@ -153,8 +153,12 @@ impl Register for Remote {
             .await
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 
     fn max_in_flight(&self) -> usize {
@@ -412,9 +416,7 @@ async fn late_replies_occupy_at_most_half_of_a_pool() {
         crate::backend::Renewal::new(name, owner(1), Mode::Exclusive, token, Ttl::DEFAULT)
     };
     let store = remote.store(1);
-    let _replies = store
-        .renew_in_parts(&Vec::from_iter(names.map(renewal)))
-        .await;
+    let _replies = store.renew(&Vec::from_iter(names.map(renewal))).await;
     sleep(2 * SECOND).await;
     assert_eq!(remote.2.unwrap()[0].available_permits(), POOL[0] / 2);
 }

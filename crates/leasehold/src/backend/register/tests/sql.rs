@@ -177,8 +177,12 @@ impl Register for Sql {
         self.0.hint.lock().unwrap().take()
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 
     fn tells(&self) -> bool {

@@ -33,8 +33,12 @@ impl Register for Table {
         Ok(Written::Changed)
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn scan(
+        &self,
+        _: &str,
+        _: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Self::Version>, Failure> {
+        Ok((Vec::new(), None))
     }
 
     async fn purge(&self) -> Result<(), Failure> {
@@ -46,7 +50,7 @@ impl Register for Table {
         Ok(())
     }
 
-    async fn silent_in(
+    async fn stale_keys(
         &self,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {

@@ -17,8 +17,9 @@ use tokio::{
 use super::{MILLISECOND, SECOND};
 use crate::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Events, Failure, Name, Owner, Page,
-        Released, Renewal, Renewed, Reply, Request, Status, memory::Memory,
+        Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, Events, Failure, Name,
+        Owner, Released, Renewal, Renewed, Replies, Reply, Request, ScanStep, Status,
+        memory::Memory,
     },
     clock::Clock,
     random::Random,
@@ -215,12 +216,14 @@ impl Backend for Store {
         Ok(attempt)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
         let memory = self.memory.clone();
         let owned = renewals.to_vec();
-        let perform = async move { memory.renew(&owned).await };
+        let perform = async move { memory.renew(&owned).await.answers };
         let reply = self.light_request(&renewals[0].name, perform).await;
-        reply.unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
+        reply
+            .unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
+            .into()
     }
 
     async fn release(
@@ -257,8 +260,8 @@ impl Backend for Store {
         self.light_request(name, perform).await?
     }
 
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.memory.list(prefix, after).await
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.memory.scan(prefix, cursor).await
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
