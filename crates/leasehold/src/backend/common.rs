@@ -24,6 +24,7 @@ pub(crate) mod dials;
 pub(crate) mod duration;
 pub(crate) mod fetcher;
 pub(crate) mod files;
+pub(crate) mod gate;
 pub(crate) mod graceful;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) mod jdbc;

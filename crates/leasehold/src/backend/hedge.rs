@@ -58,6 +58,15 @@ pub(crate) struct Context {
     pub(crate) is_connection_check: bool,
 }
 
+/// Which share of a pool's requests in flight a request belongs to. None must wait for those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    First,
+    Repeat,
+    /// It repeats a renewal.
+    UrgentRepeat,
+}
+
 impl Context {
     pub(crate) fn current() -> Self {
         CONTEXT.try_with(|it| *it).unwrap_or_default()
@@ -106,10 +115,12 @@ impl Context {
         self.is_repeat && self.is_urgent()
     }
 
-    /// Which share of a store's requests in flight it belongs to: that of first requests, of repeats,
-    /// or of urgent repeats. None must wait for those before it.
-    pub(crate) fn priority(self) -> usize {
-        usize::from(self.is_repeat) + usize::from(self.is_urgent_repeat())
+    pub(crate) fn priority(self) -> Priority {
+        match (self.is_repeat, self.is_urgent()) {
+            (false, _) => Priority::First,
+            (true, false) => Priority::Repeat,
+            (true, true) => Priority::UrgentRepeat,
+        }
     }
 
     /// The timeout of a step for which the user has `configured` one.
@@ -150,6 +161,12 @@ impl Latency {
     pub(crate) fn overdue(&self) -> Duration {
         delay(1, self.get())
     }
+}
+
+/// Whether `latency` is as low as it gets, by the `lowest` so far. A higher one suggests a queue.
+pub(crate) fn is_prompt(latency: Duration, lowest: Duration) -> bool {
+    const JITTER: Duration = Duration::from_millis(20);
+    latency <= lowest + lowest / 2 + JITTER
 }
 
 /// How long to wait after `count` copies of a request that usually takes `latency`.

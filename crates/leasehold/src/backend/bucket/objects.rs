@@ -22,10 +22,7 @@ use super::{cache::Cache, config::Config, connector::AnsweredAt, failure, keys};
 use crate::backend::{
     Cursor, Failure, Sent,
     hedge::Context,
-    register::{
-        Change, Found, Pace, Register, ScannedKeys, SweepRange, Written,
-        http::{Dials, InFlight},
-    },
+    register::{Change, Found, Pace, Register, ScannedKeys, SweepRange, Written, http::Dials},
 };
 
 /// The objects of one folder.
@@ -33,7 +30,6 @@ use crate::backend::{
 pub struct Objects {
     pub(super) config: Config,
     pub(super) cache: Arc<Cache>,
-    room: Arc<InFlight>,
     dials: Dials,
     was_throttled: Arc<AtomicBool>,
 }
@@ -61,12 +57,10 @@ type Conditional = Result<Version, Error>;
 
 impl Objects {
     pub(super) fn new(config: Config) -> Self {
-        let room = Arc::new(InFlight::new(AT_ONCE));
         Self {
             dials: Dials::new(&config.clock, AT_ONCE, config.connect_timeout),
             config,
             cache: Arc::default(),
-            room,
             was_throttled: Arc::default(),
         }
     }
@@ -92,10 +86,12 @@ impl Objects {
             ..
         } = &self.config;
         let request = async {
-            self.dials.congestion.delay_repeat(Context::current()).await;
+            let (gate, context) = (&self.dials.gate, Context::current());
+            // First, so that a delayed repeat does not keep the turn to retry a login.
+            gate.congestion.delay_repeat(context).await;
             // Each request is a login. Only its provider sees the credentials.
             let attempt = activity.admit_login("bucket", async { None }).await?;
-            let _room = self.room.acquire().await;
+            let _slot = gate.slot(context).await;
             match self.dials.scope(request).await {
                 Err(error) if failure::refuses_credentials(&error) => {
                     let refusal = failure::from(error, Sent::No);

@@ -19,9 +19,6 @@ use crate::{backend::hedge, clock::Clock};
 /// For how long the lower limit applies after a lost connection, or a failed or overdue dial.
 const CAUTION: Duration = Duration::from_secs(5);
 
-/// How much longer than the fastest dial a prompt one may take, in addition to half of that.
-const JITTER: Duration = Duration::from_millis(20);
-
 /// The lower limit is the usual one divided by this.
 const CAUTION_DIVISOR: usize = 8;
 
@@ -177,7 +174,7 @@ impl DialPermit {
         let took = now - state.pending.remove(&self.id).unwrap_or(now);
         let fastest = state.fastest.map_or(took, |it| it.min(took));
         state.fastest = Some(fastest);
-        if took <= fastest + fastest / 2 + JITTER {
+        if hedge::is_prompt(took, fastest) {
             state.cautious_until = now;
         } else if took >= state.overdue_after() {
             state.cautious_until = now.after(CAUTION);

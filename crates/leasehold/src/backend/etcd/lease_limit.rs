@@ -13,14 +13,11 @@ use std::{
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::clock::Clock;
+use crate::{backend::hedge, clock::Clock};
 
 /// The limit at the start of a burst, and the lowest. An acquire requests one or two leases. With
 /// 8, a busy client adapts slowly to a higher latency. With 32, three clients stop a small server.
 const INITIAL: usize = 16;
-
-/// A rise of the latency that says nothing about a queue, in addition to half of the lowest.
-const JITTER: Duration = Duration::from_millis(20);
 
 /// A lower latency always raises the limit. Replies can be this uneven without any queue, and a queue
 /// of twice this length still causes no repeats.
@@ -93,7 +90,7 @@ impl Permit<'_> {
         let is_prompt = latency.is_some_and(|latency| {
             let lowest = burst.lowest_latency.map_or(latency, |it| it.min(latency));
             burst.lowest_latency = Some(lowest);
-            latency <= HARMLESS.max(lowest + lowest / 2 + JITTER)
+            latency <= HARMLESS || hedge::is_prompt(latency, lowest)
         });
         if is_prompt {
             burst.extra += 1;

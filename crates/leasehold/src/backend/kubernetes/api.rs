@@ -23,12 +23,7 @@ use super::{
     session::{RELOAD_PAUSE, Session},
 };
 use crate::{
-    backend::{
-        Failure, Finding, Sent,
-        common::warnings,
-        hedge::Context,
-        register::http::{Dials, InFlight},
-    },
+    backend::{Failure, Finding, Sent, common::warnings, hedge::Context, register::http::Dials},
     task::spawn,
 };
 
@@ -53,7 +48,6 @@ pub(super) struct Api {
     opened: Instant,
     /// The Role has allowed an update.
     has_written: AtomicBool,
-    in_flight: InFlight,
     dials: Dials,
 }
 
@@ -110,7 +104,6 @@ impl Api {
             throttled: AtomicU64::new(0),
             session: Mutex::new(Arc::new(session)),
             reloading: Arc::default(),
-            in_flight: InFlight::new(IN_FLIGHT),
         }))
     }
 
@@ -306,10 +299,7 @@ impl Api {
     ) -> Result<Reply, Failure> {
         let clock = &self.config.clock;
         let limit = self.timeout();
-        let permit = async {
-            self.dials.congestion.delay_repeat(Context::current()).await;
-            self.in_flight.acquire().await
-        };
+        let permit = self.dials.gate.admit(Context::current());
         let Some(_permit) = clock.within(limit, permit).await else {
             return Err(failure::timed_out(self, request, Sent::No));
         };

@@ -26,12 +26,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        common::{
-            congestion::Congestion,
-            dials::{DialLimiter, DialPermit},
-            refusals, stall,
-            text::one_line,
-        },
+        common::{dials::DialPermit, gate::Gate, refusals, stall, text::one_line},
         hedge::{self, Context, Latency},
         register::catch_panic,
     },
@@ -69,13 +64,10 @@ pub(super) struct Pool {
     sessions: Arc<()>,
     /// A refusal has been logged since the last successful login.
     has_warned: AtomicBool,
-    /// For each [priority](Context::priority).
-    room: [Semaphore; 3],
+    gate: Gate,
     /// The requests that have room and no connection, first requests and repeats apart. The first of each gets
     /// the next connection that is returned, or the next login.
     queues: [Semaphore; 2],
-    logins: Arc<DialLimiter>,
-    congestion: Congestion,
     /// Bounds the logins that go on without a caller.
     orphans: Semaphore,
     /// The server of the newest connection. Connections to any other are closed, because a write
@@ -111,15 +103,13 @@ impl Pool {
     pub(super) fn new(config: Config) -> Self {
         Self {
             queues: [1, 1].map(Semaphore::new),
-            logins: DialLimiter::new(config.clock.clone(), MOST, hedge::DELAY),
-            congestion: Congestion::new(config.clock.clone()),
+            gate: Gate::new(&config.clock, MOST, REPEATS, hedge::DELAY),
             config,
             idle: Mutex::default(),
             latency: Latency::default(),
             returned: Notify::new(),
             sessions: Arc::default(),
             has_warned: AtomicBool::new(false),
-            room: [MOST, REPEATS, REPEATS].map(Semaphore::new),
             orphans: Semaphore::new(REPEATS),
             server: AtomicI64::new(0),
             abandoned: Mutex::default(),
@@ -135,12 +125,9 @@ impl Pool {
         skips_ping: bool,
     ) -> Result<Lent<'_>, Error> {
         let context = Context::current();
-        let room = async {
-            self.congestion.delay_repeat(context).await;
-            self.room[context.priority()].acquire().await
-        };
+        let room = self.gate.admit(context);
         let room = (self.config.clock).within(context.timeout(self.config.call_timeout), room);
-        let Some(Ok(room)) = room.await else {
+        let Some(room) = room.await else {
             return Err(Error::timed_out());
         };
         let mut idle_since = None;
@@ -189,12 +176,12 @@ impl Pool {
     /// Closes those that have been idle for as long as one that was found dead.
     pub(super) fn clear_until(&self, used: Instant) {
         lock(&self.idle).retain(|it| it.used > used);
-        self.logins.report_loss();
+        self.gate.dial_limiter.report_loss();
     }
 
     /// Whether another request would open a connection only because all are in use.
     pub(super) fn is_busy(&self) -> bool {
-        lock(&self.idle).is_empty() && self.room[0].available_permits() < MOST
+        lock(&self.idle).is_empty() && self.gate.has_first_requests()
     }
 
     /// The most recently used connection that `is_usable`. A repeat gets only one that has just served
@@ -272,12 +259,12 @@ impl Pool {
         let deadline = begun.after(context.timeout(self.config.connect_timeout));
         let next = async {
             if context.is_urgent() {
-                return Continue(self.logins.acquire_now());
+                return Continue(self.gate.dial_limiter.acquire_now());
             }
             let _first = self.queue(context).acquire().await;
             tokio::select! { biased;
                 session = self.next_returned(context, |it| self.is_fresh(it)) => Break(session),
-                permit = self.logins.acquire() => Continue(permit),
+                permit = self.gate.dial_limiter.acquire() => Continue(permit),
             }
         };
         let permit = match clock.within(deadline - begun, next).await {
@@ -291,7 +278,7 @@ impl Pool {
             if context.is_urgent_repeat() {
                 // A connection that has just answered is alive. On a slow server it stays with the
                 // first requests, because a repeat is often cancelled, which closes it.
-                let is_usable = |it: &Idle| match self.congestion.is_present() {
+                let is_usable = |it: &Idle| match self.gate.congestion.is_present() {
                     true => it.by_repeat && self.is_fresh(it),
                     false => it.used >= begun,
                 };
@@ -400,10 +387,7 @@ impl Lent<'_> {
         if let Some(Ok(_)) = answer {
             let latency = config.clock.now() - sent;
             self.pool.latency.record(latency);
-            self.pool.congestion.record(latency);
-            if !self.pool.congestion.is_present() {
-                self.pool.logins.report_reply();
-            }
+            self.pool.gate.record_reply(latency);
         }
         let mut answer = answer.unwrap_or_else(|| Err(Error::timed_out()));
         if !answer.as_ref().is_err_and(|it| it.number.is_none()) {
@@ -453,7 +437,7 @@ impl Lent<'_> {
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         lock(&self.0.abandoned).push(self.1);
-        self.0.logins.report_loss();
+        self.0.gate.dial_limiter.report_loss();
     }
 }
 

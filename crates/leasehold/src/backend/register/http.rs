@@ -11,7 +11,6 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(crate) use self::dial::{Dials, Limited};
 use crate::{
@@ -24,9 +23,6 @@ use crate::{
 
 mod dial;
 
-/// How many repeats are in flight, beside the other requests.
-const REPEATS: usize = 16;
-
 /// Which of a host's addresses comes first. The HTTP client never gets past a silent one, so each
 /// new pool moves on. Any order is valid, so all stores can share this.
 static ROTATION: AtomicUsize = AtomicUsize::new(0);
@@ -36,21 +32,6 @@ pub(crate) async fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
     let first = ROTATION.load(Relaxed) % addresses.len().max(1);
     addresses.rotate_left(first);
     Ok(addresses)
-}
-
-/// Bounds the requests in flight. Repeats have their own share, which silent requests cannot fill, and
-/// those of renewals have another, because they wait for no other dial.
-#[derive(Debug)]
-pub(crate) struct InFlight([Semaphore; 3]);
-
-impl InFlight {
-    pub(crate) fn new(limit: usize) -> Self {
-        Self([limit, REPEATS, REPEATS].map(Semaphore::new))
-    }
-
-    pub(crate) async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
-        self.0[Context::current().priority()].acquire().await.ok()
-    }
 }
 
 /// The usual connection pool, and a new one for repeats. If one idle connection has died, the others
@@ -151,15 +132,10 @@ impl Checkout<'_> {
     pub(crate) fn finish<T, E>(mut self, outcome: &Result<T, E>, is_reset: impl Fn(&E) -> bool) {
         let was_reset = outcome.as_ref().is_err_and(is_reset);
         if let (Some(sent), Some(request)) = (self.unanswered_since.take(), &self.request) {
-            let dials = &request.dials;
+            let gate = &request.dials.gate;
             match outcome {
-                Ok(_) => {
-                    dials.congestion.record(self.pools.clock.now() - sent);
-                    if !dials.congestion.is_present() {
-                        dials.limiter.report_reply();
-                    }
-                }
-                Err(_) => dials.limiter.report_loss(),
+                Ok(_) => gate.record_reply(self.pools.clock.now() - sent),
+                Err(_) => gate.dial_limiter.report_loss(),
             }
         }
         let mut state = self.pools.lock();
@@ -203,7 +179,7 @@ impl Drop for Checkout<'_> {
             return;
         };
         if let Some(request) = &self.request {
-            request.dials.limiter.report_loss();
+            request.dials.gate.dial_limiter.report_loss();
             if !request.suggests_stall() {
                 return;
             }

@@ -17,15 +17,17 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tower::{BoxError, Service};
 
-use super::REPEATS;
 use crate::{
     backend::{
         Reply,
-        common::{congestion::Congestion, dials::DialLimiter},
+        common::gate::Gate,
         hedge::{self, Context},
     },
     clock::Clock,
 };
+
+/// How many repeats are in flight, beside the other requests.
+const REPEATS: usize = 16;
 
 tokio::task_local! {
     /// The request that is being sent. A connector is told only its host.
@@ -37,8 +39,7 @@ tokio::task_local! {
 pub(crate) struct Dials {
     clock: Clock,
     connect_timeout: Duration,
-    pub(crate) congestion: Arc<Congestion>,
-    pub(super) limiter: Arc<DialLimiter>,
+    pub(crate) gate: Arc<Gate>,
     /// For the repeats of renewals, which cannot take turns: each may be on a pool of its own.
     reserve: Arc<Semaphore>,
 }
@@ -62,8 +63,7 @@ impl Dials {
         Self {
             clock: clock.clone(),
             connect_timeout,
-            congestion: Arc::new(Congestion::new(clock.clone())),
-            limiter: DialLimiter::new(clock.clone(), in_flight, hedge::DELAY / 4),
+            gate: Arc::new(Gate::new(clock, in_flight, REPEATS, hedge::DELAY / 4)),
             reserve: Arc::new(Semaphore::new(REPEATS)),
         }
     }
@@ -88,7 +88,7 @@ impl Request {
 
     /// Whether its lack of a reply suggests that connections are dead.
     pub(super) fn suggests_stall(&self) -> bool {
-        !self.is_queued.load(Relaxed) && !self.dials.congestion.is_present()
+        !self.is_queued.load(Relaxed) && !self.dials.gate.congestion.is_present()
     }
 
     /// Runs `dial` when it is allowed. Once the request has ended, it no longer begins, and has the
@@ -103,7 +103,7 @@ impl Request {
         let admitted = async {
             match context.is_urgent_repeat() {
                 true => (None, dials.reserve.acquire().await.ok()),
-                false => (Some(dials.limiter.acquire().await), None),
+                false => (Some(dials.gate.dial_limiter.acquire().await), None),
             }
         };
         let abandoned = || io::Error::from(io::ErrorKind::TimedOut).into();
@@ -183,12 +183,12 @@ mod tests {
         assert_eq!(lifetime(&dials, Context::default()).await, Some(9));
 
         // A newer request stands first in the queue for the whole time.
-        let _hung = dials.limiter.acquire().await;
-        dials.limiter.report_loss();
+        let _hung = dials.gate.dial_limiter.acquire().await;
+        dials.gate.dial_limiter.report_loss();
         let blocked = async |context| {
             let newer = async {
                 tokio::time::sleep(hedge::DELAY / 10).await;
-                let mut waiting = Box::pin(dials.limiter.acquire());
+                let mut waiting = Box::pin(dials.gate.dial_limiter.acquire());
                 dials.clock.within(Duration::ZERO, &mut waiting).await;
                 Some(waiting)
             };
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(blocked(Context::default()).await, None);
         let mut repeat = Context::lasting(hedge::DELAY * 30);
         repeat.is_repeat = true;
-        let _also_hung = dials.limiter.acquire().await;
+        let _also_hung = dials.gate.dial_limiter.acquire().await;
         assert_eq!(blocked(repeat).await, Some(9));
     }
 }

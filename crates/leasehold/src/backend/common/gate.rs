@@ -1,0 +1,69 @@
+//! What a pool with one connection for each request puts in front of its server.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{congestion::Congestion, dials::DialLimiter};
+use crate::{
+    backend::hedge::{Context, Priority},
+    clock::Clock,
+};
+
+/// Bounds a pool's requests in flight and its dials. Each [`Priority`] has its own share of the
+/// requests, which silent ones of another cannot fill.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    limit: usize,
+    first: Semaphore,
+    repeats: Semaphore,
+    urgent_repeats: Semaphore,
+    pub(crate) congestion: Congestion,
+    pub(crate) dial_limiter: Arc<DialLimiter>,
+}
+
+impl Gate {
+    /// For `limit` first requests, and so many `repeats` of each kind. `dial_pause` is that of the
+    /// [`DialLimiter`].
+    pub(crate) fn new(clock: &Clock, limit: usize, repeats: usize, dial_pause: Duration) -> Self {
+        Self {
+            limit,
+            first: Semaphore::new(limit),
+            repeats: Semaphore::new(repeats),
+            urgent_repeats: Semaphore::new(repeats),
+            congestion: Congestion::new(clock.clone()),
+            dial_limiter: DialLimiter::new(clock.clone(), limit, dial_pause),
+        }
+    }
+
+    /// Waits until the request may be sent: for congestion to end if it is a repeat, then for a slot.
+    pub(crate) async fn admit(&self, context: Context) -> SemaphorePermit<'_> {
+        self.congestion.delay_repeat(context).await;
+        self.slot(context).await
+    }
+
+    /// Waits for a slot in the request's share.
+    pub(crate) async fn slot(&self, context: Context) -> SemaphorePermit<'_> {
+        let share = match context.priority() {
+            Priority::First => &self.first,
+            Priority::Repeat => &self.repeats,
+            Priority::UrgentRepeat => &self.urgent_repeats,
+        };
+        let Ok(slot) = share.acquire().await else {
+            unreachable!("the semaphores are never closed")
+        };
+        slot
+    }
+
+    pub(crate) fn has_first_requests(&self) -> bool {
+        self.first.available_permits() < self.limit
+    }
+
+    /// Notes a reply that has just arrived after `latency`.
+    pub(crate) fn record_reply(&self, latency: Duration) {
+        self.congestion.record(latency);
+        if !self.congestion.is_present() {
+            self.dial_limiter.report_reply();
+        }
+    }
+}
