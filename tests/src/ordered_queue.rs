@@ -141,16 +141,16 @@ impl<P: Protocol> Cluster<P> {
         let clock = self.clocks.get(client).unwrap_or(&self.clocks[0]).clone();
         let (server, network) = (Arc::clone(&self.server), self.network.clone());
         let link = Arc::new(Link::new(client, clock, server, network));
-        let line = P::connect(Arc::clone(&link), self.session);
-        let weak = Arc::downgrade(&line);
-        link.attach(line.stop.clone(), move |event| {
-            if let Some(line) = Weak::upgrade(&weak) {
-                line.notify(event);
+        let ordered = P::connect(Arc::clone(&link), self.session);
+        let weak = Arc::downgrade(&ordered);
+        link.attach(ordered.stop.clone(), move |event| {
+            if let Some(ordered) = Weak::upgrade(&weak) {
+                ordered.notify(event);
             }
         });
         Handle {
-            _stop: line.stop.clone().drop_guard(),
-            line,
+            _stop: ordered.stop.clone().drop_guard(),
+            ordered,
             link,
         }
     }
@@ -219,7 +219,7 @@ impl<P: Protocol> Topology for Cluster<P> {
 pub struct Handle<P: Protocol> {
     /// Its connection, for scripted faults.
     pub link: Arc<Link>,
-    line: Arc<OrderedQueue<P>>,
+    ordered: Arc<OrderedQueue<P>>,
     _stop: DropGuard,
 }
 
@@ -235,6 +235,6 @@ impl<P: Protocol> Backend for Handle<P> {
     }
 
     fn clock(&self) -> Option<Clock> {
-        Some(self.line.clock.clone())
+        Some(self.ordered.clock.clone())
     }
 }

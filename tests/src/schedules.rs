@@ -27,7 +27,7 @@ pub enum Simulated {
     /// The queue algorithm of etcd and ZooKeeper, over a simulated etcd.
     OrderedQueue,
     /// The same over a simulated ZooKeeper.
-    LineSessions,
+    QueueSessions,
 }
 
 impl Simulated {
@@ -44,7 +44,7 @@ impl Simulated {
         Self::Batched(Scenario::Overflow),
         Self::Batched(Scenario::Overload),
         Self::OrderedQueue,
-        Self::LineSessions,
+        Self::QueueSessions,
     ];
 
     /// How many schedules make one batch.
@@ -54,7 +54,7 @@ impl Simulated {
             Self::Memory => 2_000,
             Self::Register(_) => 1_000,
             Self::OrderedQueue => 400,
-            Self::Redis | Self::LineSessions => 200,
+            Self::Redis | Self::QueueSessions => 200,
             Self::Batched(Scenario::Batches | Scenario::Failover) => 30,
             Self::Batched(Scenario::Overflow) => 6,
             Self::Batched(Scenario::Overload) => 2,
@@ -79,7 +79,7 @@ impl Simulated {
             Self::Redis => Setup::default().play(plan),
             Self::Batched(scenario) => scenario.play(plan),
             Self::OrderedQueue => ordered_queue::play::<Etcd>(plan),
-            Self::LineSessions => ordered_queue::play::<ZooKeeper>(plan),
+            Self::QueueSessions => ordered_queue::play::<ZooKeeper>(plan),
         }
     }
 
@@ -131,7 +131,7 @@ impl fmt::Display for Simulated {
             Self::Batched(Scenario::Overflow) => "overflow",
             Self::Batched(Scenario::Overload) => "overload",
             Self::OrderedQueue => "line",
-            Self::LineSessions => "line-sessions",
+            Self::QueueSessions => "line-sessions",
         })
     }
 }

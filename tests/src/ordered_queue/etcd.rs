@@ -6,7 +6,7 @@ use leasehold::backend::{
     Capabilities, Failure,
     etcd::{
         self,
-        transport::{self, Command, Keys, News, Reply, Transport, Trouble, Watch},
+        transport::{self, CallError, Command, Keys, Reply, Transport, Watch, WatchEvent},
         wire::*,
     },
     ordered_queue::OrderedQueue,
@@ -24,7 +24,8 @@ impl Protocol for Etcd {
 
     fn connect(link: Arc<Link>, _: Duration) -> Arc<OrderedQueue<Self>> {
         let config = etcd::Config::from_url("etcd://simulated").unwrap();
-        let (line, mut watches) = transport::start(Arc::clone(&link), &config, link.clock.clone());
+        let (ordered, mut watches) =
+            transport::start(Arc::clone(&link), &config, link.clock.clone());
         tokio::spawn(async move {
             while let Some(command) = watches.0.recv().await {
                 if let Command::Watch(_, watch) = command {
@@ -32,7 +33,7 @@ impl Protocol for Etcd {
                 }
             }
         });
-        line
+        ordered
     }
 }
 
@@ -41,7 +42,7 @@ impl Transport for Link {
         0
     }
 
-    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
+    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, CallError> {
         let (rpc, txn) = (kind(txn), txn.clone());
         let request = move |state: &mut State| {
             // etcd evaluates all comparisons and checks all leases before it writes.
@@ -54,12 +55,12 @@ impl Transport for Link {
                 repeated,
                 first: None,
             }),
-            (None, false) => Err(Trouble::LeaseGone),
+            (None, false) => Err(CallError::LeaseGone),
             (None, true) => Err(Failure::no_answer("the first try had no reply").into()),
         }
     }
 
-    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
+    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, CallError> {
         let range = range.clone();
         Ok(self.call(Rpc::Read, move |it| read(it, &range)).await?)
     }
@@ -100,15 +101,15 @@ impl Transport for Link {
 /// etcd loses an event only with its stream. The watch then begins anew.
 async fn serve(link: Arc<Link>, watch: Watch) {
     let Watch {
-        span, puts, news, ..
+        span, puts, events, ..
     } = watch;
     let matches = |it: &Change| (puts || !it.is_put) && covers(&span.from, &span.to, &it.key);
     let stream = async {
         loop {
             if let Ok(began) = link.call(Rpc::Watch, |it| it.revision).await {
-                let _ = news.send(News::Began(began));
+                let _ = events.send(WatchEvent::Began(began));
                 if link.event(name_of(text(&span.from)), began, matches).await {
-                    let _ = news.send(News::Changed);
+                    let _ = events.send(WatchEvent::Changed);
                     return;
                 }
             } else {
@@ -116,7 +117,7 @@ async fn serve(link: Arc<Link>, watch: Watch) {
             }
         }
     };
-    tokio::select! { biased; () = news.closed() => {} () = stream => {} }
+    tokio::select! { biased; () = events.closed() => {} () = stream => {} }
 }
 
 fn kind(txn: &TxnRequest) -> Rpc {

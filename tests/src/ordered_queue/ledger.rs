@@ -56,7 +56,7 @@ impl Promise {
         let Some(place) = queue
             .entries
             .iter()
-            .position(|it| it.form().is_some_and(|form| form.owner == self.owner))
+            .position(|it| it.value().is_some_and(|value| value.owner == self.owner))
         else {
             return Some("it has no entry".into());
         };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold::{
-    backend::ordered_queue::{Entry, Form, Queue, Who, unique},
+    backend::ordered_queue::{Entry, EntryValue, Queue, Who, unique},
     clock::Clock,
 };
 use leasehold_core::Instant;
@@ -245,19 +245,19 @@ impl State {
     /// Creates or overwrites a key of the lock `name`.
     pub(super) fn put(&mut self, name: &str, key: &str, value: &[u8], lease: i64) {
         self.record(name, key.into(), true);
-        let (form, old) = (Form::read(value).unwrap(), self.get(key));
+        let (entry_value, old) = (EntryValue::read(value).unwrap(), self.get(key));
         let new = Key {
             name: name.into(),
             value: value.into(),
             rewrites: old.map_or(0, |it| it.rewrites + 1),
             entry: Entry {
                 key: key.into(),
-                unique: Some(unique(&form.owner).into()),
-                mode: form.mode,
+                unique: Some(unique(&entry_value.owner).into()),
+                mode: entry_value.mode,
                 created: old.map_or(self.revision, |it| it.entry.created),
                 version: self.revision,
                 session: lease,
-                who: Who::Ours(form),
+                who: Who::Ours(entry_value),
                 left: None,
             },
         };
@@ -276,7 +276,7 @@ impl State {
     /// Deletes `entry` as an operator would, which voids what its owner has been promised.
     pub(super) fn force_release(&mut self, entry: &Entry) {
         self.delete(entry);
-        let owner = &entry.form().unwrap().owner;
+        let owner = &entry.value().unwrap().owner;
         self.ledger.void(owner.as_str(), self.revision);
     }
 
@@ -334,7 +334,7 @@ impl State {
 
     /// Ends the session of `entry` and its owner's promises, while a lagging server still shows it.
     pub fn end_but_show(&mut self, entry: &Entry) {
-        let owner = &entry.form().unwrap().owner;
+        let owner = &entry.value().unwrap().owner;
         self.ledger.void(owner.as_str(), self.revision);
         self.leases.remove(&entry.session);
         self.expiries.clear();

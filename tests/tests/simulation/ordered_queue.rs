@@ -1,6 +1,6 @@
 //! The driver over the queue algorithm of etcd and ZooKeeper.
 
-use leasehold_tests::schedules::Simulated::{LineSessions, OrderedQueue};
+use leasehold_tests::schedules::Simulated::{OrderedQueue, QueueSessions};
 
 use super::seeds;
 
@@ -24,11 +24,11 @@ fn schedules_pass() {
 
 #[test]
 fn schedules_pass_on_sessions() {
-    LineSessions.passes(seeds(LineSessions));
+    QueueSessions.passes(seeds(QueueSessions));
 }
 
 #[test]
 fn a_seed_replays() {
     OrderedQueue.replays();
-    LineSessions.replays();
+    QueueSessions.replays();
 }

@@ -19,7 +19,7 @@ pub use self::{
     queue::{Blocker, Entry, Queue, Who, unique},
     release::release,
     renew::{annotate, detach, downgrade, renew},
-    wire::Form,
+    wire::EntryValue,
 };
 use self::{registry::Registry, waiters::Waiters};
 use super::{ClientId, Cursor, Event, Events, Failure, common::listeners::Listeners};
@@ -138,19 +138,19 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     fn write(
         &self,
         entry: &Entry,
-        form: &Form,
+        value: &EntryValue,
         session: Option<&Self::Session>,
         source: Option<&Entry>,
     ) -> impl Future<Output = Result<Option<Entry>, Failure>> + Send;
 
-    /// Writes `form` on `session`, if the entry is unchanged and first in its queue. Returns the
+    /// Writes `value` on `session`, if the entry is unchanged and first in its queue. Returns the
     /// queue afterwards, at least up to the entry, and whether a copy of the request may still land.
     /// Where entries cannot move, it only reads.
     fn move_if_first(
         &self,
         name: &Name,
         entry: &Entry,
-        _form: &Form,
+        _form: &EntryValue,
         _session: &Self::Session,
     ) -> impl Future<Output = Result<(Queue, bool), Failure>> + Send {
         async { Ok((self.find(name, entry).await?, false)) }
@@ -210,7 +210,7 @@ pub trait Session: Clone + fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct New<B> {
     pub name: Name,
-    pub form: Form,
+    pub value: EntryValue,
     pub session: B,
     /// An earlier attempt to create it had no answer.
     pub again: bool,
@@ -254,7 +254,7 @@ pub struct Removed {
 /// A store's handle: its steps, and what this client has there.
 #[derive(Debug)]
 pub struct OrderedQueue<S: QueueStore> {
-    pub steps: S,
+    pub store: S,
     pub(crate) listeners: Arc<Listeners>,
     pub clock: Clock,
     cleanups: cleanups::CleanupBudget,
@@ -267,9 +267,9 @@ pub struct OrderedQueue<S: QueueStore> {
 }
 
 impl<S: QueueStore> OrderedQueue<S> {
-    pub fn new(steps: S, clock: Clock) -> Arc<Self> {
+    pub fn new(store: S, clock: Clock) -> Arc<Self> {
         Arc::new(Self {
-            steps,
+            store,
             listeners: Arc::default(),
             clock,
             cleanups: cleanups::CleanupBudget::default(),
@@ -292,7 +292,7 @@ impl<S: QueueStore> OrderedQueue<S> {
         for name in requests.iter().map(|it| &it.name) {
             activity
                 .acknowledged()
-                .check_name(self.steps.prefix_for(name), name.as_str());
+                .check_name(self.store.prefix_for(name), name.as_str());
         }
     }
 
@@ -302,7 +302,7 @@ impl<S: QueueStore> OrderedQueue<S> {
 
     /// The queue of one name.
     async fn queue(&self, name: &Name) -> Result<Queue, Failure> {
-        let queues = self.steps.read(std::slice::from_ref(name), false).await?;
+        let queues = self.store.read(std::slice::from_ref(name), false).await?;
         Ok(queues.into_iter().next().unwrap_or_default())
     }
 
@@ -311,7 +311,7 @@ impl<S: QueueStore> OrderedQueue<S> {
         let mut queue = self.queue(name).await?;
         let is_needed = |it: &Entry| it.who == Who::Unread && it.is_of(owner);
         if let Some(at) = queue.entries.iter().rposition(is_needed) {
-            match self.steps.load(&queue.entries[at]).await? {
+            match self.store.load(&queue.entries[at]).await? {
                 Some(entry) => queue.entries[at] = entry,
                 None => drop(queue.entries.remove(at)),
             }
@@ -323,7 +323,7 @@ impl<S: QueueStore> OrderedQueue<S> {
     async fn reread(&self, name: &Name, entry: &Entry) -> Result<Option<Entry>, Failure> {
         let mut queue = self.queue(name).await?;
         match queue.place(entry).map(|at| queue.entries.swap_remove(at)) {
-            Some(current) if current.who == Who::Unread => self.steps.load(&current).await,
+            Some(current) if current.who == Who::Unread => self.store.load(&current).await,
             current => Ok(current),
         }
     }
@@ -331,7 +331,7 @@ impl<S: QueueStore> OrderedQueue<S> {
     /// Whether the store keeps this one for its whole TTL from `since` on.
     async fn keeps(&self, session: &S::Session, since: Instant) -> Result<bool, Failure> {
         let kept = self
-            .steps
+            .store
             .keep(std::slice::from_ref(session), since)
             .await?;
         Ok(kept == [true])

@@ -136,7 +136,9 @@ async fn permits_are_handed_on_without_a_heartbeat() {
             sleep(MILLI * 10).await;
             // A permit that has waited writes its token when it is granted.
             let queue = entries(&cluster);
-            let granted = queue.iter().filter(|it| it.form().unwrap().phase.is_some());
+            let granted = queue
+                .iter()
+                .filter(|it| it.value().unwrap().phase.is_some());
             assert_eq!(granted.count(), 3, "after release {at}");
         }
     }

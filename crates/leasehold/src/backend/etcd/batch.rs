@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     failure,
     keys::{Prefix, Span},
-    retry::{Reply, Trouble},
+    retry::{CallError, Reply},
     store::{get, nested, put, txn_of, whole},
     transport::Transport,
     wire::{Op, RequestOp, TxnRequest, TxnResponse},
@@ -37,7 +37,7 @@ const LINGER: Duration = Duration::from_millis(2);
 /// Two operations for each, and those nested in one, fit the default `--max-txn-ops` of 128.
 const MOST: usize = 56;
 
-type Outcome = Result<Reply<TxnResponse>, Trouble>;
+type Outcome = Result<Reply<TxnResponse>, CallError>;
 
 #[derive(Debug)]
 pub(super) struct Batcher<T> {
@@ -92,7 +92,7 @@ impl<T: Transport> Batcher<T> {
                 first: None,
                 ..reply
             }),
-            (Err(trouble), _) => Err(Failure::from(trouble).maybe_sent().into()),
+            (Err(call_error), _) => Err(Failure::from(call_error).maybe_sent().into()),
         }
     }
 
@@ -147,10 +147,10 @@ impl<T: Transport> Batcher<T> {
         for (at, reply) in replies.into_iter().enumerate() {
             let _ = reply.send(match &outcome {
                 Ok(all) => Shared::Ended(part_of(all, at)),
-                Err(Trouble::Failed(it)) if it.is_transient() => {
+                Err(CallError::Failed(it)) if it.is_transient() => {
                     Shared::Ended(Err(it.clone().into()))
                 }
-                Err(Trouble::Failed(it)) => Shared::Refused(it.sent()),
+                Err(CallError::Failed(it)) => Shared::Refused(it.sent()),
                 Err(_) => Shared::Refused(Sent::No),
             });
         }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     members::Members,
-    retry::{Reply, Trouble},
+    retry::{CallError, Reply},
     rpc,
     store::empty_read,
     wire::{
@@ -155,7 +155,7 @@ async fn identify(member: &Members) -> Option<Header> {
     let anonymous = member.anonymous().ok()?;
     match anonymous.call(rpc::STATUS, &StatusRequest {}).await {
         Ok(Reply::<StatusResponse> { value, .. }) => value.header,
-        Err(Trouble::Failed(failure)) if failure.is_transient() => None,
+        Err(CallError::Failed(failure)) if failure.is_transient() => None,
         Err(_) => {
             let read = empty_read(&member.config().prefix);
             let reply: Reply<RangeResponse> = member.call(rpc::RANGE, &read).await.ok()?;
@@ -194,7 +194,7 @@ async fn compare_leases(
     while let Some(Ok((first, second, outcome))) = tasks.join_next().await {
         match outcome {
             Ok(Ok(())) => {}
-            Ok(Err(Trouble::LeaseGone)) => return Err(different(members, first, second)),
+            Ok(Err(CallError::LeaseGone)) => return Err(different(members, first, second)),
             Ok(Err(_)) | Err(_) => warnings::log_once(format!(
                 "cannot verify that {} are one etcd cluster: name each member only once in the URL",
                 names(members, first, second)
@@ -226,7 +226,7 @@ impl Host {
 }
 
 /// Revokes at `second` a lease that `first` granted.
-async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
+async fn share_a_lease(first: &Host, second: &Host) -> Result<(), CallError> {
     let id = match grant_unique(first).await {
         Ok(id) => id,
         // After a lost reply, etcd refuses the call's own retry, because the ID exists.
@@ -241,7 +241,7 @@ async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
 
 /// Grants a lease with a random ID. Servers count IDs up from their member ID and start time, so an
 /// ID that one of them chose could be that of a holder's lease on the other.
-async fn grant_unique(host: &Host) -> Result<i64, Trouble> {
+async fn grant_unique(host: &Host) -> Result<i64, CallError> {
     let id = (Random::system().bits() >> 1).cast_signed();
     let request = GrantRequest { ttl: 60, id };
     let lease: Reply<GrantResponse> = host.run(host.client.call(rpc::GRANT, &request)).await?;

@@ -4,8 +4,8 @@ use leasehold_core::Name;
 
 use super::{
     leases::{EntryLeases, Lease},
-    retry::Trouble,
-    steps::Keys,
+    queue_store::Keys,
+    retry::CallError,
     store::{
         created_at, get, nested, nothing_after, put, range_of, revision, single, txn_of, whole,
     },
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::backend::{
     Failure, Sent,
-    ordered_queue::{Entered, Entry, Form, New, On, Queue, QueueStore, Who, unique},
+    ordered_queue::{Entered, Entry, EntryValue, New, On, Queue, QueueStore, Who, unique},
 };
 
 /// What servers take in one transaction by default: comparisons, and operations of each branch.
@@ -43,7 +43,7 @@ impl<T: Transport> Keys<T> {
             return Ok(Entered::Orphaned);
         }
         let has_ended =
-            |(queue, new): (&Queue, &New<EntryLeases>)| queue.is_kept_by(&new.form.owner);
+            |(queue, new): (&Queue, &New<EntryLeases>)| queue.is_kept_by(&new.value.owner);
         if matches!(on, On::Free) && queues.iter().zip(new).any(has_ended) {
             return Ok(Entered::Out(queues));
         }
@@ -55,7 +55,7 @@ impl<T: Transport> Keys<T> {
         }
         let own = |(queue, new): (&Queue, &New<EntryLeases>)| {
             let mut entries = queue.entries.iter();
-            entries.find(|entry| entry.is_of(&new.form.owner)).cloned()
+            entries.find(|entry| entry.is_of(&new.value.owner)).cloned()
         };
         let own: Option<Vec<Entry>> = queues.iter().zip(new).map(own).collect();
         for (own, new) in own.iter().flatten().zip(new) {
@@ -86,14 +86,14 @@ impl<T: Transport> Keys<T> {
         };
         let is_unclear = match &answer {
             Ok(answer) => answer.repeated,
-            Err(Trouble::Failed(failure)) => failure.sent() == Sent::Maybe,
+            Err(CallError::Failed(failure)) => failure.sent() == Sent::Maybe,
             Err(_) => false,
         };
         if is_unclear {
             leases(new).for_each(Lease::taint);
         }
         match answer {
-            Err(Trouble::LeaseGone) => {
+            Err(CallError::LeaseGone) => {
                 leases(new).for_each(Lease::end);
                 Err(Failure::unavailable("the lease has expired"))
             }
@@ -109,15 +109,15 @@ impl<T: Transport> Keys<T> {
     ) -> Result<Vec<Queue>, Failure> {
         let mut txn = TxnRequest::default();
         for new in new {
-            let key = self.prefix.entry(&new.name, &new.form.owner);
-            let value = self.holding(&new.form).write();
+            let key = self.prefix.entry(&new.name, &new.value.owner);
+            let value = self.holding(&new.value).write();
             txn.compare.push(created_at(&key, 0));
             txn.success.push(put(&key, value, new.session.whole.id()));
         }
         self.submit(new, &txn).await?;
         let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
         let is_in = |(queue, new): (&Queue, &New<EntryLeases>)| {
-            queue.entries.iter().any(|it| it.is_of(&new.form.owner))
+            queue.entries.iter().any(|it| it.is_of(&new.value.owner))
         };
         if !queues.iter().zip(new).all(is_in) {
             return Err(Failure::no_answer("the new entry was deleted"));
@@ -130,11 +130,11 @@ impl<T: Transport> Keys<T> {
         let mut txn = TxnRequest::default();
         for (at, new) in new.iter().enumerate() {
             let span = prefix.queue(new.name.as_str());
-            let key = prefix.entry(&new.name, &new.form.owner);
+            let key = prefix.entry(&new.name, &new.value.owner);
             let enqueue = |read: RangeRequest| TxnRequest {
                 compare: vec![created_at(&key, 0)],
                 success: vec![
-                    put(&key, new.form.write(), new.session.waiting().id()),
+                    put(&key, new.value.write(), new.session.waiting().id()),
                     get(read.clone()),
                 ],
                 failure: vec![get(read)],
@@ -148,7 +148,7 @@ impl<T: Transport> Keys<T> {
             txn.compare.push(nothing_after(&span, seen));
             txn.success.push(put(
                 &key,
-                self.holding(&new.form).write(),
+                self.holding(&new.value).write(),
                 new.session.whole.id(),
             ));
             txn.failure.push(otherwise);
@@ -186,24 +186,24 @@ impl<T: Transport> Keys<T> {
     }
 
     /// What one says that holds from the moment it is there.
-    fn holding(&self, form: &Form) -> Form {
+    fn holding(&self, value: &EntryValue) -> EntryValue {
         let since = Some(self.clock.wall_micros());
-        Form {
+        EntryValue {
             since,
-            ..form.clone()
+            ..value.clone()
         }
     }
 
     fn created(&self, new: &New<EntryLeases>, now: i64) -> Entry {
-        let key = self.prefix.entry(&new.name, &new.form.owner);
+        let key = self.prefix.entry(&new.name, &new.value.owner);
         Entry {
             key: String::from_utf8_lossy(&key).into_owned(),
-            unique: Some(unique(&new.form.owner).into()),
-            mode: new.form.mode,
+            unique: Some(unique(&new.value.owner).into()),
+            mode: new.value.mode,
             created: now,
             version: now,
             session: new.session.whole.id(),
-            who: Who::Ours(self.holding(&new.form)),
+            who: Who::Ours(self.holding(&new.value)),
             left: None,
         }
     }
@@ -225,7 +225,7 @@ fn has_newcomer((now, before): (&Queue, &Queue)) -> bool {
 /// Whether another owner has one of the keys, as a clone of this process's machine would.
 fn is_key_taken(queues: &[Queue], new: &[New<EntryLeases>]) -> bool {
     queues.iter().zip(new).any(|(queue, new)| {
-        let owner = &new.form.owner;
+        let owner = &new.value.owner;
         let is_rival = |it: &Entry| it.unique.as_deref() == Some(unique(owner)) && !it.is_of(owner);
         queue.entries.iter().any(is_rival)
     })

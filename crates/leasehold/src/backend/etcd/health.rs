@@ -8,12 +8,12 @@ use super::{
     failure::is_forbidden,
     keys::Span,
     members::Members,
-    retry::{Reply, Trouble},
+    queue_store::Keys,
+    retry::{CallError, Reply},
     rpc,
-    steps::Keys,
     store::{Store, empty_read, revision, status},
     transport::Transport as _,
-    watch::News,
+    watch::WatchEvent,
     wire::{
         MemberListRequest, MemberListResponse, RangeRequest, RevokeRequest, RevokeResponse,
         StatusResponse, TimeToLiveRequest, TimeToLiveResponse,
@@ -241,7 +241,7 @@ async fn quorum(members: &Members) -> Finding {
         members.call(rpc::MEMBER_LIST, &MemberListRequest {}).await;
     let list = match list {
         Ok(list) => list.value.members,
-        Err(trouble) => return unreadable(QUORUM, &trouble.into()),
+        Err(call_error) => return unreadable(QUORUM, &call_error.into()),
     };
     match list.iter().filter(|it| !it.is_learner).count() {
         2 => QUORUM.risk("2 voting members"),
@@ -257,8 +257,8 @@ async fn compaction(store: &Store) -> Finding {
         ..empty_read(&store.prefix)
     };
     let revisions = match store.range(&first).await {
-        Err(Trouble::Compacted) => return COMPACTION.good("the history has been compacted"),
-        Err(trouble) => return unreadable(COMPACTION, &trouble.into()),
+        Err(CallError::Compacted) => return COMPACTION.good("the history has been compacted"),
+        Err(call_error) => return unreadable(COMPACTION, &call_error.into()),
         Ok(answer) => revision(answer.header.as_ref()).unwrap_or(0),
     };
     let seen = format!("never compacted in {revisions} revisions");
@@ -273,7 +273,7 @@ async fn watch(keys: &Keys<Store>) -> Finding {
     let mut watched = keys.watcher.watch(Span::of(&key), false);
     let limit = keys.store.members.config().call_timeout / 2;
     match timeout(limit, watched.next()).await {
-        Ok(News::Ended) => WATCH.risk("the server refuses watches"),
+        Ok(WatchEvent::Ended) => WATCH.risk("the server refuses watches"),
         Ok(_) => WATCH.good("accepted"),
         Err(_) => WATCH.unknown("no response"),
     }
@@ -283,8 +283,8 @@ async fn lease_rpcs(store: &Store) -> [Finding; 2] {
     let revoke = async {
         let request = RevokeRequest { id: NO_LEASE };
         match store.members.call(rpc::REVOKE, &request).await {
-            Ok(Reply::<RevokeResponse> { .. }) | Err(Trouble::LeaseGone) => Ok(()),
-            Err(trouble) => Err(Failure::from(trouble)),
+            Ok(Reply::<RevokeResponse> { .. }) | Err(CallError::LeaseGone) => Ok(()),
+            Err(call_error) => Err(Failure::from(call_error)),
         }
     };
     let (revoke, ttl) = join!(revoke, store.times_to_live(&[NO_LEASE]));

@@ -8,9 +8,9 @@ use std::{
 use super::{
     keys::Span,
     leases::told,
+    queue_store::Keys,
     read,
-    retry::Trouble,
-    steps::Keys,
+    retry::CallError,
     store::{get, range_of, revision, whole},
     transport::Transport,
     wire::{KeyValue, RangeRequest, TxnRequest},
@@ -46,7 +46,7 @@ pub(super) async fn list(
         ..RangeRequest::default()
     };
     let answer = match keys.store.range(&range).await {
-        Err(Trouble::Compacted) => {
+        Err(CallError::Compacted) => {
             range.revision = LATEST;
             keys.store.range(&range).await?
         }
@@ -230,8 +230,8 @@ async fn ask_leases(
     let left: HashMap<i64, Duration> = leases.iter().copied().zip(left).collect();
     for entry in queues.iter_mut().flat_map(|queue| &mut queue.entries) {
         let left = left.get(&entry.session).copied();
-        entry.left = match entry.form() {
-            Some(form) => left.map(|left| told(left, form.ttl)),
+        entry.left = match entry.value() {
+            Some(value) => left.map(|left| told(left, value.ttl)),
             None => left,
         };
     }

@@ -202,9 +202,9 @@ impl Leases {
         }
     }
 
-    /// As [`hook`](Self::hook), but it requests new leases only within [`LeaseLimit`]. It fails if
+    /// As [`obtain`](Self::obtain), but it requests new leases only within [`LeaseLimit`]. It fails if
     /// `give_up` completes first, and then keeps what it has got for the next caller.
-    pub(super) async fn hook_within_limit(
+    pub(super) async fn obtain_within_limit(
         &self,
         store: &impl Transport,
         clock: &Clock,
@@ -212,8 +212,8 @@ impl Leases {
         waiting: Option<Ttl>,
         give_up: impl Future<Output = ()> + Send,
     ) -> Result<EntryLeases, Failure> {
-        if let Some(hook) = self.spare_hook(clock, ttl, waiting) {
-            return Ok(hook);
+        if let Some(pair) = self.spare_pair(clock, ttl, waiting) {
+            return Ok(pair);
         }
         let too_late = || Failure::unavailable("the store does not grant leases fast enough");
         let request = async {
@@ -222,31 +222,31 @@ impl Leases {
                 () = &mut give_up => return Err(too_late()),
                 permit = self.limit.acquire(clock) => permit,
             };
-            if let Some(hook) = self.spare_hook(clock, ttl, waiting) {
-                return Ok(hook);
+            if let Some(pair) = self.spare_pair(clock, ttl, waiting) {
+                return Ok(pair);
             }
             let sent = clock.now();
-            let hook = self.hook(store, clock, ttl, waiting).await;
-            permit.finish(hook.is_ok().then(|| clock.now() - sent));
+            let pair = self.obtain(store, clock, ttl, waiting).await;
+            permit.finish(pair.is_ok().then(|| clock.now() - sent));
             // An empty lease needs no withdrawal. A try still makes one, because it waits for that
             // before its only retry, and so outlasts an election.
-            let hook = match waiting {
-                Some(_) => hook.map_err(Failure::unsent)?,
-                None => hook?,
+            let pair = match waiting {
+                Some(_) => pair.map_err(Failure::unsent)?,
+                None => pair?,
             };
             tokio::select! { biased;
                 () = give_up => {
-                    hook.leases().for_each(|it| self.keep_for_later(it));
+                    pair.leases().for_each(|it| self.keep_for_later(it));
                     Err(too_late())
                 }
-                () = ready(()) => Ok(hook),
+                () = ready(()) => Ok(pair),
             }
         };
         Box::pin(request).await
     }
 
-    /// A hook of spare leases. It takes none unless it can take all.
-    fn spare_hook(&self, clock: &Clock, ttl: Ttl, waiting: Option<Ttl>) -> Option<EntryLeases> {
+    /// A pair of spare leases. It takes none unless it can take all.
+    fn spare_pair(&self, clock: &Clock, ttl: Ttl, waiting: Option<Ttl>) -> Option<EntryLeases> {
         let whole = self.reuse(clock, ttl, SLACK)?;
         let Some(waiting) = waiting.filter(|it| *it < ttl) else {
             return Some(EntryLeases::new(whole, None));
@@ -259,7 +259,7 @@ impl Leases {
     }
 
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
-    pub(super) async fn hook(
+    pub(super) async fn obtain(
         &self,
         store: &impl Transport,
         clock: &Clock,
@@ -323,14 +323,14 @@ impl Leases {
         &self,
         store: &impl Transport,
         clock: &Clock,
-        hooks: &[EntryLeases],
+        pairs: &[EntryLeases],
         since: Option<Instant>,
     ) -> Result<Vec<bool>, Failure> {
         let is_old = |lease: &&Lease| {
             let is_short = |until| since.is_none_or(|since| until < since.after(lease.0.terms.ttl));
             lease.kept().is_some_and(is_short)
         };
-        let leases = hooks.iter().flat_map(EntryLeases::leases);
+        let leases = pairs.iter().flat_map(EntryLeases::leases);
         let old: Vec<Lease> = leases.filter(is_old).cloned().collect();
         if !old.is_empty() {
             let sent = clock.now();
@@ -352,8 +352,8 @@ impl Leases {
                 ));
             }
         }
-        let lives = |hook: &EntryLeases| hook.leases().all(|lease| lease.kept().is_some());
-        Ok(hooks.iter().map(lives).collect())
+        let lives = |pair: &EntryLeases| pair.leases().all(|lease| lease.kept().is_some());
+        Ok(pairs.iter().map(lives).collect())
     }
 
     /// Nothing known hangs on the lease: it is for the next, unless something may still come.
@@ -452,17 +452,17 @@ mod tests {
         let store = Store::new(&config).unwrap();
         let (all, clock) = (Leases::new(mpsc::unbounded_channel().0), Clock::system());
         all.retire(&store, lease(600, 660)).await.unwrap();
-        let hook = || all.hook(&store, &clock, Ttl::clamped(span(600)), None);
-        let hooks = [hook().await.unwrap()];
-        let lease = hooks[0].lease();
+        let pair = || all.obtain(&store, &clock, Ttl::clamped(span(600)), None);
+        let pairs = [pair().await.unwrap()];
+        let lease = pairs[0].lease();
         let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
-        all.keep(&store, &clock, &hooks, Some(later))
+        all.keep(&store, &clock, &pairs, Some(later))
             .await
             .unwrap_err();
         store.times_to_live(&[1]).await.unwrap_err();
         lease.taint();
         all.retire(&store, lease.clone()).await.unwrap_err();
-        hook().await.unwrap_err();
+        pair().await.unwrap_err();
         assert_eq!(*lease.kept(), kept);
     }
 

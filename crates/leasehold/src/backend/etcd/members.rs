@@ -23,7 +23,7 @@ use super::{
     config::Config,
     failure::{self, Remedy},
     late::LateReply,
-    retry::{Outcome, Reply, Tries, Trouble},
+    retry::{CallError, Outcome, Reply, Tries},
     rpc,
     stream::{HalfClose, Outgoing, read},
     wire::{StatusRequest, StatusResponse},
@@ -105,7 +105,7 @@ impl Members {
     pub(super) async fn first_login(&self) -> Result<(), Failure> {
         self.logins.fetch_password().await?;
         let once = |limit| async move {
-            self.logins.ticket(limit).await?;
+            self.logins.auth_token(limit).await?;
             Ok(Ok(((), self.router.route())))
         };
         self.retrying(once).await?;
@@ -118,7 +118,7 @@ impl Members {
         &self,
         path: &'static str,
         request: &Q,
-    ) -> Result<Reply<A>, Trouble>
+    ) -> Result<Reply<A>, CallError>
     where
         Q: Message + Clone + Default + 'static,
         A: Message + Default + 'static,
@@ -131,7 +131,7 @@ impl Members {
         &self,
         path: &'static str,
         request: &Q,
-    ) -> Result<(Reply<A>, Route), Trouble>
+    ) -> Result<(Reply<A>, Route), CallError>
     where
         Q: Message + Clone + Default + 'static,
         A: Message + Default + 'static,
@@ -161,7 +161,7 @@ impl Members {
         path: &'static str,
         requests: &[Q],
         half_close: HalfClose,
-    ) -> Result<Option<Vec<A>>, Trouble>
+    ) -> Result<Option<Vec<A>>, CallError>
     where
         Q: Message + Clone + Default + 'static,
         A: Message + Default + 'static,
@@ -221,7 +221,7 @@ impl Members {
     async fn retrying<A: Send, F: Future<Output = Outcome<A>> + Send>(
         &self,
         once: impl Fn(Duration) -> F + Send,
-    ) -> Result<(Reply<A>, Route), Trouble> {
+    ) -> Result<(Reply<A>, Route), CallError> {
         let mut tries = Tries::new(self.config());
         let all = async move {
             loop {
@@ -250,10 +250,10 @@ impl Members {
         limit: Duration,
         send: impl FnOnce(Request<T>) -> F + Send,
     ) -> Outcome<A> {
-        let ticket = self.logins.ticket(limit).await?;
-        let outcome = send(with_headers(body, ticket.clone())).await;
+        let auth_token = self.logins.auth_token(limit).await?;
+        let outcome = send(with_headers(body, auth_token.clone())).await;
         if matches!(&outcome, Ok(Err(it)) if failure::from_status(it).1 == Remedy::LogIn) {
-            self.logins.discard(ticket.as_ref());
+            self.logins.discard(auth_token.as_ref());
         }
         outcome
     }

@@ -28,7 +28,7 @@ use tokio_util::sync::DropGuard;
 
 pub use self::config::Config;
 pub(crate) use self::keyspace::Keyspace;
-use self::{steps::Keys, store::Store};
+use self::{queue_store::Keys, store::Store};
 use crate::{
     backend::{
         self, Activity, Backend, Capabilities, Failure, Finding,
@@ -54,12 +54,12 @@ mod late;
 mod lease_limit;
 mod leases;
 mod members;
+mod queue_store;
 mod read;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod retry;
 mod revoker;
 mod rpc;
-mod steps;
 mod store;
 mod stream;
 #[doc(hidden)] // public only for the simulated etcd of this project's tests
@@ -73,7 +73,7 @@ pub mod wire;
 /// A store on an etcd cluster.
 pub struct Etcd {
     config: Config,
-    line: Arc<OrderedQueue<Keys<Store>>>,
+    ordered: Arc<OrderedQueue<Keys<Store>>>,
     /// Ends the tasks.
     _stop: DropGuard,
 }
@@ -102,12 +102,12 @@ impl Etcd {
         let check = Context::connecting(limit).scope(health::check(&store));
         let answer = tokio::time::timeout(limit, Box::pin(check)).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
-        let (line, hearing) = transport::start(Arc::clone(&store), &config, Clock::system());
-        spawn(hearing.run(store, Arc::clone(&line.listeners)));
+        let (ordered, watch_task) = transport::start(Arc::clone(&store), &config, Clock::system());
+        spawn(watch_task.run(store, Arc::clone(&ordered.listeners)));
         Ok(Self {
-            _stop: line.stop.clone().drop_guard(),
+            _stop: ordered.stop.clone().drop_guard(),
             config,
-            line,
+            ordered,
         })
     }
 }
@@ -139,11 +139,11 @@ impl Backend for Etcd {
     ordered_queue::delegate!();
 
     async fn ping(&self) -> Result<(), Failure> {
-        health::ping(&self.line.steps.store).await
+        health::ping(&self.ordered.store.store).await
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        Ok(Box::pin(health::examine(&self.line.steps)).await)
+        Ok(Box::pin(health::examine(&self.ordered.store)).await)
     }
 
     fn activities(&self) -> &[Activity] {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::backend::{
     common::text::printable,
-    ordered_queue::{Entry, Form, Queue, Who, unique},
+    ordered_queue::{Entry, EntryValue, Queue, Who, unique},
 };
 
 /// Those of `kvs` that belong to `name`, as they were at `revision`.
@@ -29,8 +29,8 @@ pub(super) fn queue(prefix: &Prefix, name: &str, revision: i64, kvs: Vec<KeyValu
 }
 
 fn entry(suffix: Suffix, kv: KeyValue) -> Option<Entry> {
-    let who = match (suffix, Form::read(&kv.value)) {
-        (Suffix::Unique, Some(form)) => Who::Ours(form),
+    let who = match (suffix, EntryValue::read(&kv.value)) {
+        (Suffix::Unique, Some(value)) => Who::Ours(value),
         // Else it is data that happens to have such a name.
         (Suffix::Lease(lease), _) if lease != kv.lease => return None,
         (suffix, _) => {
@@ -43,13 +43,13 @@ fn entry(suffix: Suffix, kv: KeyValue) -> Option<Entry> {
             Who::Foreign { shown, note }
         }
     };
-    let form = match &who {
-        Who::Ours(form) => Some(form),
+    let value = match &who {
+        Who::Ours(value) => Some(value),
         _ => None,
     };
     Some(Entry {
-        unique: form.map(|form| unique(&form.owner).into()),
-        mode: form.map_or(Mode::Exclusive, |form| form.mode),
+        unique: value.map(|value| unique(&value.owner).into()),
+        mode: value.map_or(Mode::Exclusive, |value| value.mode),
         key: String::from_utf8(kv.key).ok()?,
         created: kv.created,
         version: kv.modified,

@@ -26,7 +26,7 @@ pub struct Reply<T> {
 
 /// Why a call has no answer.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum CallError {
     /// The lease named in it does not exist; nothing was executed.
     LeaseGone,
     /// The revision named in it can no longer be read.
@@ -35,18 +35,18 @@ pub enum Trouble {
     Failed(Failure),
 }
 
-impl From<Failure> for Trouble {
+impl From<Failure> for CallError {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Failed(failure) => failure,
-            Trouble::LeaseGone => Self::unavailable("the lease has expired"),
-            Trouble::Compacted => Self::unavailable("the revision was compacted"),
+impl From<CallError> for Failure {
+    fn from(call_error: CallError) -> Self {
+        match call_error {
+            CallError::Failed(failure) => failure,
+            CallError::LeaseGone => Self::unavailable("the lease has expired"),
+            CallError::Compacted => Self::unavailable("the revision was compacted"),
         }
     }
 }
@@ -84,7 +84,7 @@ impl Tries {
     pub(super) fn take_in<A>(
         &mut self,
         outcome: Outcome<A>,
-    ) -> ControlFlow<Result<(Reply<A>, Route), Trouble>> {
+    ) -> ControlFlow<Result<(Reply<A>, Route), CallError>> {
         let repeated = self.repeated;
         let (failure, again) = match outcome {
             Ok(Ok((value, route))) => {
@@ -99,15 +99,15 @@ impl Tries {
             }
             Ok(Err(status)) if failure::is_lease_gone(&status) => {
                 // An earlier try may have been executed before the lease ended.
-                let trouble = if repeated {
+                let call_error = if repeated {
                     failure::no_answer().into()
                 } else {
-                    Trouble::LeaseGone
+                    CallError::LeaseGone
                 };
-                return ControlFlow::Break(Err(trouble));
+                return ControlFlow::Break(Err(call_error));
             }
             Ok(Err(status)) if failure::is_compacted(&status) => {
-                return ControlFlow::Break(Err(Trouble::Compacted));
+                return ControlFlow::Break(Err(CallError::Compacted));
             }
             Ok(Err(status)) => {
                 let (failure, remedy) = failure::from_status(&status);

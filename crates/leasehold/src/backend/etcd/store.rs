@@ -11,7 +11,7 @@ use super::{
     failure::{garbage, no_answer},
     keys::{Prefix, Span},
     members::Members,
-    retry::{Reply, Trouble},
+    retry::{CallError, Reply},
     rpc,
     stream::HalfClose,
     transport::Transport,
@@ -58,7 +58,7 @@ impl Store {
         self.is_proxied.load(Ordering::Relaxed)
     }
 
-    async fn observe(&self, member: usize, header: Option<&Header>) -> Result<(), Trouble> {
+    async fn observe(&self, member: usize, header: Option<&Header>) -> Result<(), CallError> {
         self.clusters.check(&self.members, member, header).await?;
         self.term
             .store(header.map_or(0, |it| it.term), Ordering::Relaxed);
@@ -69,7 +69,7 @@ impl Store {
         &self,
         ids: &[i64],
         half_close: HalfClose,
-    ) -> Result<Option<Vec<KeepAliveResponse>>, Trouble> {
+    ) -> Result<Option<Vec<KeepAliveResponse>>, CallError> {
         let requests: Vec<_> = ids.iter().map(|&id| KeepAliveRequest { id }).collect();
         self.members
             .exchange(rpc::KEEP_ALIVE, &requests, half_close)
@@ -82,13 +82,13 @@ impl Transport for Store {
         self.term.load(Ordering::Relaxed)
     }
 
-    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
+    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, CallError> {
         let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
         self.observe(route.at, reply.value.header.as_ref()).await?;
         Ok(reply)
     }
 
-    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
+    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, CallError> {
         let (reply, route): (Reply<RangeResponse>, _) =
             self.members.routed(rpc::RANGE, range).await?;
         self.observe(route.at, reply.value.header.as_ref()).await?;
@@ -107,7 +107,8 @@ impl Transport for Store {
             let Some(done) = tasks.join_next().await else {
                 return Ok(answers);
             };
-            let (at, answer): (usize, Result<Reply<_>, Trouble>) = done.map_err(|_| no_answer())?;
+            let (at, answer): (usize, Result<Reply<_>, CallError>) =
+                done.map_err(|_| no_answer())?;
             answers[at] = answer?.value;
         }
     }
@@ -146,9 +147,9 @@ impl Transport for Store {
         let answer: Result<Reply<RevokeResponse>, _> =
             self.members.call(rpc::REVOKE, &RevokeRequest { id }).await;
         match answer {
-            Ok(_) | Err(Trouble::LeaseGone) => Ok(()),
-            Err(Trouble::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
-            Err(trouble) => Err(trouble.into()),
+            Ok(_) | Err(CallError::LeaseGone) => Ok(()),
+            Err(CallError::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
+            Err(call_error) => Err(call_error.into()),
         }
     }
 }

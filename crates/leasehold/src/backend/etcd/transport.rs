@@ -15,9 +15,9 @@ use super::{
 pub use super::{
     keys::Span,
     late::LateReply,
-    retry::{Reply, Trouble},
-    steps::Keys,
-    watch::{Command, Hearing, News, Watch},
+    queue_store::Keys,
+    retry::{CallError, Reply},
+    watch::{Command, Watch, WatchEvent, WatchTask},
 };
 use crate::{
     backend::{Failure, ordered_queue::OrderedQueue},
@@ -33,12 +33,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     fn txn(
         &self,
         txn: &TxnRequest,
-    ) -> impl Future<Output = Result<Reply<TxnResponse>, Trouble>> + Send;
+    ) -> impl Future<Output = Result<Reply<TxnResponse>, CallError>> + Send;
 
     fn range(
         &self,
         range: &RangeRequest,
-    ) -> impl Future<Output = Result<RangeResponse, Trouble>> + Send;
+    ) -> impl Future<Output = Result<RangeResponse, CallError>> + Send;
 
     /// A new lease of at least `seconds`: its id and what it has.
     fn grant(&self, seconds: i64) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
@@ -62,8 +62,8 @@ pub fn start<T: Transport>(
     transport: Arc<T>,
     config: &Config,
     clock: Clock,
-) -> (Arc<OrderedQueue<Keys<T>>>, Hearing) {
-    let (watcher, hearing) = Watcher::new();
+) -> (Arc<OrderedQueue<Keys<T>>>, WatchTask) {
+    let (watcher, watch_task) = Watcher::new();
     let (abandon, abandoned) = mpsc::unbounded_channel();
     let keys = Keys {
         batcher: Batcher::new(Arc::clone(&transport), config.prefix.clone()),
@@ -74,9 +74,9 @@ pub fn start<T: Transport>(
         clock: clock.clone(),
         call_timeout: config.call_timeout,
     };
-    let line = OrderedQueue::new(keys, clock.clone());
+    let ordered = OrderedQueue::new(keys, clock.clone());
     // A client that stops drops its leases, whose holders may still count on them.
     let revoker = revoker::run(transport, clock, abandoned);
-    spawn(line.stop.clone().run_until_cancelled_owned(revoker));
-    (line, hearing)
+    spawn(ordered.stop.clone().run_until_cancelled_owned(revoker));
+    (ordered, watch_task)
 }

@@ -34,7 +34,7 @@ const POLLING: Duration = Duration::from_secs(10);
 
 /// What is heard of something watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum WatchEvent {
     /// From now on, and this is the store's revision; again whenever the stream was opened anew.
     Began(i64),
     Changed,
@@ -62,7 +62,7 @@ pub struct Watch {
     pub span: Span,
     /// Also when it is rewritten, not only when it is gone.
     pub puts: bool,
-    pub news: mpsc::UnboundedSender<News>,
+    pub events: mpsc::UnboundedSender<WatchEvent>,
     /// Its ID on the current stream.
     stream_id: i64,
     /// The current stream has confirmed it.
@@ -73,21 +73,21 @@ pub struct Watch {
 #[derive(Debug)]
 pub(super) struct Watched {
     id: i64,
-    news: mpsc::UnboundedReceiver<News>,
+    events: mpsc::UnboundedReceiver<WatchEvent>,
     is_accepted: Arc<AtomicBool>,
     commands: mpsc::UnboundedSender<Command>,
 }
 
 impl Watcher {
     /// Hears for as long as its handle is there: `run` has to be spawned.
-    pub(super) fn new() -> (Self, Hearing) {
+    pub(super) fn new() -> (Self, WatchTask) {
         let (commands, incoming) = mpsc::unbounded_channel();
         let watcher = Self {
             commands,
             last: AtomicI64::new(0),
             is_accepted: Arc::default(),
         };
-        (watcher, Hearing(incoming))
+        (watcher, WatchTask(incoming))
     }
 
     /// Whether the server has confirmed a watch, and has ended none since.
@@ -97,18 +97,18 @@ impl Watcher {
 
     pub(super) fn watch(&self, span: Span, puts: bool) -> Watched {
         let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        let (sender, news) = mpsc::unbounded_channel();
+        let (sender, events) = mpsc::unbounded_channel();
         let watch = Watch {
             span,
             puts,
-            news: sender,
+            events: sender,
             stream_id: 0,
             is_created: false,
         };
         let _ = self.commands.send(Command::Watch(id, watch));
         Watched {
             id,
-            news,
+            events,
             is_accepted: Arc::clone(&self.is_accepted),
             commands: self.commands.clone(),
         }
@@ -116,11 +116,11 @@ impl Watcher {
 }
 
 impl Watched {
-    pub(super) async fn next(&mut self) -> News {
-        let news = self.news.recv().await.unwrap_or(News::Ended);
+    pub(super) async fn next(&mut self) -> WatchEvent {
+        let events = self.events.recv().await.unwrap_or(WatchEvent::Ended);
         self.is_accepted
-            .store(news != News::Ended, Ordering::Relaxed);
-        news
+            .store(events != WatchEvent::Ended, Ordering::Relaxed);
+        events
     }
 }
 
@@ -151,9 +151,9 @@ impl Watch {
 
 /// What is to be watched, on its way.
 #[derive(Debug)]
-pub struct Hearing(pub mpsc::UnboundedReceiver<Command>);
+pub struct WatchTask(pub mpsc::UnboundedReceiver<Command>);
 
-impl Hearing {
+impl WatchTask {
     /// Runs until the handle is gone.
     pub(super) async fn run(self, store: Arc<Store>, listeners: Arc<Listeners>) {
         let mut hearer = Hearer {
@@ -214,7 +214,7 @@ impl Hearer {
                 let _ = requests.send(self.add(id, watch));
             }
             let opened = members.stream(rpc::WATCH, outgoing).await;
-            let ticket = members.logins.current();
+            let auth_token = members.logins.current();
             let end = match opened {
                 Ok((answers, route)) => {
                     if std::mem::replace(&mut has_run, true) {
@@ -233,7 +233,7 @@ impl Hearer {
             };
             match end {
                 End::Broken => {}
-                End::Refused => self.refused(ticket.as_ref()).await?,
+                End::Refused => self.refused(auth_token.as_ref()).await?,
                 End::Idle => has_run = false,
             }
             tokio::time::sleep(PAUSE).await;
@@ -242,9 +242,9 @@ impl Hearer {
 
     /// A stream keeps the token with which it was opened, so a new login may help once. After that
     /// all watches end for a while.
-    async fn refused(&mut self, ticket: Option<&AuthToken>) -> Option<()> {
+    async fn refused(&mut self, auth_token: Option<&AuthToken>) -> Option<()> {
         if !std::mem::replace(&mut self.was_refused, true) {
-            self.store.members.logins.discard(ticket);
+            self.store.members.logins.discard(auth_token);
             return Some(());
         }
         self.watches.clear();
@@ -321,11 +321,11 @@ impl Hearer {
             self.watches.retain(|_, it| it.stream_id != answer.watch_id);
             self.ids.remove(&answer.watch_id);
         } else if !answer.events.is_empty() {
-            let _ = watch.news.send(News::Changed);
+            let _ = watch.events.send(WatchEvent::Changed);
         } else if answer.created {
             watch.is_created = true;
             let revision = answer.header.as_ref().map_or(i64::MAX, |it| it.revision);
-            let _ = watch.news.send(News::Began(revision));
+            let _ = watch.events.send(WatchEvent::Began(revision));
             self.was_refused = self.was_refused && self.watches.values().any(|it| !it.is_created);
         }
     }

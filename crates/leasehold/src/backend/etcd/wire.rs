@@ -325,7 +325,7 @@ pub struct LoginRequest {
 #[derive(Clone, PartialEq, Message)]
 pub struct LoginResponse {
     #[prost(string, tag = "2")]
-    pub ticket: String,
+    pub auth_token: String,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -15,7 +15,7 @@ use super::{
     task::{Cause, Holder, Message, Stage, Task, Waiter},
     turn::{Position, first},
     update::Edit,
-    wire::Form,
+    wire::EntryValue,
 };
 use crate::{
     backend::{Failure, Sent, hedge::Context, register::catch_panic},
@@ -28,24 +28,24 @@ const FRESH: Duration = Duration::from_secs(20);
 
 /// Takes the lock for `request.owner`, or says who has it.
 pub async fn acquire<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     request: &Request,
 ) -> Result<Attempt, Failure> {
     check::<S>(request)?;
-    let message = |reply| Message::Acquire(request.clone(), line.clock.now(), reply);
-    line.call(&request.name, &request.owner, message).await
+    let message = |reply| Message::Acquire(request.clone(), ordered.clock.now(), reply);
+    ordered.call(&request.name, &request.owner, message).await
 }
 
 /// Takes all of these locks or none.
 pub async fn acquire_all<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     requests: &[Request],
 ) -> Result<Option<Vec<Grant>>, Failure> {
     requests.iter().try_for_each(check::<S>)?;
-    let (sent, requests) = (line.clock.now(), requests.to_vec());
-    let borrow = |it: &Request| line.call(&it.name, &it.owner, Message::Lend);
+    let (sent, requests) = (ordered.clock.now(), requests.to_vec());
+    let borrow = |it: &Request| ordered.call(&it.name, &it.owner, Message::Lend);
     let loans: Vec<_> = requests.iter().map(borrow).collect();
-    let transaction = spawn_on(&line.runtime, async move {
+    let transaction = spawn_on(&ordered.runtime, async move {
         let mut tasks = Vec::with_capacity(loans.len());
         for loan in loans {
             tasks.push(loan.await?);
@@ -126,13 +126,13 @@ impl<S: QueueStore> Task<S> {
             && let Some((at, behind, _)) = &waiter.blocked
             && let [blocker] = &behind.blocker.entries[..]
         {
-            let (line, entries) = (&self.line, [waiter.entry.clone(), blocker.clone()]);
+            let (ordered, entries) = (&self.ordered, [waiter.entry.clone(), blocker.clone()]);
             let (kept, same) = join!(
-                line.keeps(&waiter.session, sent),
-                line.steps.check(&entries)
+                ordered.keeps(&waiter.session, sent),
+                ordered.store.check(&entries)
             );
             if kept? & (same? == [true, true]) {
-                let behind = behind.clone().aged(sent - *at, line.steps.can_watch());
+                let behind = behind.clone().aged(sent - *at, ordered.store.can_watch());
                 return Ok(Some(self.queued(request, behind)));
             }
         }
@@ -157,7 +157,7 @@ impl<S: QueueStore> Task<S> {
         if is_fresh && behind.holder.is_some() {
             return true;
         }
-        let waiters = &self.line.waiters;
+        let waiters = &self.ordered.waiters;
         if (is_fresh || waiters.may_skip_read(&self.name, entry.mode, Some(entry.created), now))
             && let Some((read_at, latest)) = waiters.behind(&self.name, entry, now)
         {
@@ -172,7 +172,10 @@ impl<S: QueueStore> Task<S> {
     /// Appends an entry to the queue.
     async fn enqueue(&mut self, request: &Request, sent: Instant) -> Result<Attempt, Failure> {
         for _ in 0..ROUNDS {
-            let (on, _joining) = self.line.waiters.begin_join(&self.name, request.mode, sent);
+            let (on, _joining) = self
+                .ordered
+                .waiters
+                .begin_join(&self.name, request.mode, sent);
             let entered = enter(slice::from_mut(self), slice::from_ref(request), on, sent);
             let queue = match entered.await? {
                 Some(Entered::In(mut entered)) => entered.swap_remove(0).1,
@@ -283,13 +286,13 @@ impl<S: QueueStore> Task<S> {
                 (self.queue_for_session(whole, waiting).await?, false)
             }
             Stage::Absent | Stage::Creating(_) => {
-                (self.line.steps.session(whole, waiting).await?, false)
+                (self.ordered.store.session(whole, waiting).await?, false)
             }
             _ => return Err(orphaned()),
         };
         Ok(New {
             name: self.name.clone(),
-            form: Form::new(self.owner.clone(), request.mode, session.in_effect(whole)),
+            value: EntryValue::new(self.owner.clone(), request.mode, session.in_effect(whole)),
             session,
             again,
         })
@@ -307,8 +310,8 @@ impl<S: QueueStore> Task<S> {
                 None => pending().await,
             }
         };
-        let steps = &self.line.steps;
-        let session = steps.session_for_acquire(ttl, waiting, abandoned).await;
+        let store = &self.ordered.store;
+        let session = store.session_for_acquire(ttl, waiting, abandoned).await;
         if session.is_err() && matches!(self.stage, Stage::Absent) {
             self.caller.take_if(|it| it.is_closed());
         }
@@ -372,7 +375,7 @@ async fn enter<S: QueueStore>(
     on: On<'_>,
     sent: Instant,
 ) -> Result<Option<Entered>, Failure> {
-    let line = Arc::clone(&tasks[0].line);
+    let ordered = Arc::clone(&tasks[0].ordered);
     let mut new = Vec::with_capacity(tasks.len());
     for (task, request) in tasks.iter_mut().zip(requests) {
         new.push(task.new_entry(request, new.is_empty()).await?);
@@ -381,7 +384,10 @@ async fn enter<S: QueueStore>(
     for (task, session) in tasks.iter_mut().zip(&sessions) {
         task.stage = Stage::Creating(session.clone());
     }
-    let (kept, entered) = join!(line.steps.keep(&sessions, sent), line.steps.enter(&new, on));
+    let (kept, entered) = join!(
+        ordered.store.keep(&sessions, sent),
+        ordered.store.enter(&new, on)
+    );
     match entered {
         Err(_) if sessions.iter().any(Session::is_over) => {
             tasks.iter_mut().for_each(Task::forget);
@@ -399,7 +405,7 @@ async fn enter<S: QueueStore>(
             // First, so that no later attempt uses a session whose revocation is in flight.
             tasks.iter_mut().for_each(Task::forget);
             for (at, session) in sessions.iter().enumerate() {
-                if let Err(failure) = line.steps.retire(session.clone()).await {
+                if let Err(failure) = ordered.store.retire(session.clone()).await {
                     for (task, session) in tasks.iter_mut().zip(&sessions).skip(at) {
                         task.retire_later(session.clone());
                     }
@@ -420,7 +426,7 @@ async fn enter<S: QueueStore>(
                     membership: None,
                 };
                 let patience = request.wait.map_or(request.ttl.get(), |wait| wait.patience);
-                tasks[at].set(Stage::Waiting(waiter), line.clock.now().after(patience));
+                tasks[at].set(Stage::Waiting(waiter), ordered.clock.now().after(patience));
             }
             if kept.map_err(Failure::maybe_sent)?.contains(&false) {
                 // The new entries are gone already, or will be in a moment.

@@ -53,24 +53,24 @@ impl<S: QueueStore> Task<S> {
     /// Finds the position of a woken waiter, whose session then lasts from `sent` on. `None` if it
     /// has to read the queue instead.
     pub(super) async fn claim(&mut self, sent: Instant) -> Result<Option<Position>, Failure> {
-        let (steps, Stage::Waiting(waiter)) = (&self.line.steps, &mut self.stage) else {
+        let (store, Stage::Waiting(waiter)) = (&self.ordered.store, &mut self.stage) else {
             return Ok(None);
         };
         let is_due = waiter.blocked.is_none() && waiter.needs_claim();
-        let Some(mut form) = waiter.entry.form().filter(|_| is_due).cloned() else {
+        let Some(mut value) = waiter.entry.value().filter(|_| is_due).cloned() else {
             return Ok(None);
         };
-        form.ttl = form.ttl.max(waiter.ttl);
-        let Some(long) = steps.spare_session(form.ttl, MIN_REMAINING) else {
+        value.ttl = value.ttl.max(waiter.ttl);
+        let Some(long) = store.spare_session(value.ttl, MIN_REMAINING) else {
             return Ok(None);
         };
         waiter.in_doubt = true;
         let sessions = [waiter.session.clone(), long.clone()];
         // A slow reply still serves the next attempt.
-        let context = Context::lasting(form.ttl.get());
+        let context = Context::lasting(value.ttl.get());
         let (kept, moved) = join!(
-            context.scope(steps.keep(&sessions, sent)),
-            context.scope(steps.move_if_first(&self.name, &waiter.entry, &form, &long))
+            context.scope(store.keep(&sessions, sent)),
+            context.scope(store.move_if_first(&self.name, &waiter.entry, &value, &long))
         );
         let (queue, may_still_land) = match moved {
             Ok(answer) => answer,
@@ -93,7 +93,7 @@ impl<S: QueueStore> Task<S> {
         };
         // A lease that is not retired, here or above, expires by itself.
         if !waiter.in_doubt {
-            let _ = steps.retire(unused).await;
+            let _ = store.retire(unused).await;
         }
         self.publish();
         if !kept.map_err(Failure::maybe_sent)?[usize::from(moved.is_some())] {
@@ -109,16 +109,21 @@ impl<S: QueueStore> Task<S> {
             Stage::Waiting(waiter) if S::MOVES && waiter.needs_claim() => waiter.ttl,
             _ => return,
         };
-        let line = Arc::clone(&self.line);
+        let ordered = Arc::clone(&self.ordered);
         let keepalive = async move {
-            let spare = line.steps.session_for_acquire(ttl, None, pending()).await?;
+            let spare = ordered
+                .store
+                .session_for_acquire(ttl, None, pending())
+                .await?;
             let may_age = ttl.get().saturating_sub(MIN_REMAINING * 2);
-            line.keeps(&spare, line.clock.now().before(may_age)).await?;
-            line.steps.retire(spare).await
+            ordered
+                .keeps(&spare, ordered.clock.now().before(may_age))
+                .await?;
+            ordered.store.retire(spare).await
         };
-        let stop = self.line.stop.clone();
+        let stop = self.ordered.stop.clone();
         spawn_on(
-            &self.line.runtime,
+            &self.ordered.runtime,
             stop.run_until_cancelled_owned(keepalive),
         );
     }

@@ -9,43 +9,43 @@ use crate::backend::{Cursor, Failure, ScanStep, Sent};
 
 /// Who holds `name` and who waits for it.
 pub async fn inspect<S: QueueStore>(
-    line: &OrderedQueue<S>,
+    ordered: &OrderedQueue<S>,
     name: &Name,
 ) -> Result<Status, Failure> {
-    let queues = line.steps.read(std::slice::from_ref(name), true).await?;
+    let queues = ordered.store.read(std::slice::from_ref(name), true).await?;
     let queue = queues.into_iter().next().unwrap_or_default();
-    Ok(status(line, &queue))
+    Ok(status(ordered, &queue))
 }
 
 /// One step of a scan of the names that begin with `prefix`.
 pub async fn scan<S: QueueStore>(
-    line: &OrderedQueue<S>,
+    ordered: &OrderedQueue<S>,
     prefix: &str,
     cursor: Option<&Cursor>,
 ) -> Result<ScanStep, Failure> {
-    let (queues, next) = line.steps.scan(prefix, cursor).await?;
+    let (queues, next) = ordered.store.scan(prefix, cursor).await?;
     let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
-    let entries = taken.map(|queue| status(line, queue)).collect();
+    let entries = taken.map(|queue| status(ordered, queue)).collect();
     Ok(ScanStep::new(entries, next))
 }
 
 /// Ends the lease of a holder that is called `observed`.
 pub async fn force_release<S: QueueStore>(
-    line: &OrderedQueue<S>,
+    ordered: &OrderedQueue<S>,
     name: &Name,
     observed: &str,
 ) -> Result<bool, Failure> {
-    let queues = line.steps.read(std::slice::from_ref(name), true).await?;
+    let queues = ordered.store.read(std::slice::from_ref(name), true).await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     let holders = &queue.entries[..queue.holders()];
     let Some(victim) = holders.iter().find(|entry| entry.is_called(observed)) else {
         return Ok(false);
     };
     // A removal spares a later entry with the same key, so this is what was observed.
-    match line.steps.remove(victim, false, false).await {
+    match ordered.store.remove(victim, false, false).await {
         Ok(removed) => Ok(removed.was_there),
         // Its reply may have been lost. It does not matter who has removed the entry.
-        Err(failure) if failure.sent() == Sent::Maybe => match line.reread(name, victim).await {
+        Err(failure) if failure.sent() == Sent::Maybe => match ordered.reread(name, victim).await {
             Ok(None) => Ok(true),
             _ => Err(failure),
         },
@@ -54,19 +54,24 @@ pub async fn force_release<S: QueueStore>(
 }
 
 /// The remaining time of this client's entries is known exactly: their tasks end them.
-fn status<S: QueueStore>(line: &OrderedQueue<S>, queue: &Queue) -> Status {
-    let mut status = queue.status(line.clock.wall_micros());
+fn status<S: QueueStore>(ordered: &OrderedQueue<S>, queue: &Queue) -> Status {
+    let mut status = queue.status(ordered.clock.wall_micros());
     let name = Name::new(queue.name.clone()).ok();
     let left = |entry: &Entry| -> Option<Duration> {
-        let handle = line.registry.find(name.as_ref()?, &entry.form()?.owner)?;
+        let handle = ordered
+            .registry
+            .find(name.as_ref()?, &entry.value()?.owner)?;
         let shared = handle.shared();
-        (shared.session == Some(entry.session)).then(|| shared.deadline - line.clock.now())
+        (shared.session == Some(entry.session)).then(|| shared.deadline - ordered.clock.now())
     };
     // Wall clocks count only for a minimum hold whose session the store has restarted.
     let left_of_hold = |entry: &Entry| {
-        let (until, _) = entry.form()?.until.filter(|it| it.1 < line.steps.term())?;
+        let (until, _) = entry
+            .value()?
+            .until
+            .filter(|it| it.1 < ordered.store.term())?;
         Some(Duration::from_micros(
-            until.saturating_sub(line.clock.wall_micros()),
+            until.saturating_sub(ordered.clock.wall_micros()),
         ))
     };
     let (holders, waiters) = queue.entries.split_at(status.holders.len());

@@ -7,7 +7,7 @@ use leasehold_core::{
     store::ordered_queue::{self, Turn},
 };
 
-use super::{release::is_kept, wire::Form};
+use super::{release::is_kept, wire::EntryValue};
 
 /// Those that hold a name or wait for it, first come, first served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Entry {
 pub enum Who {
     /// Known by its key alone.
     Unread,
-    Ours(Form),
+    Ours(EntryValue),
     /// Of another program: how people are shown it, and what it has for a value.
     Foreign {
         shown: String,
@@ -171,7 +171,7 @@ impl Queue {
     /// When something can change without anybody being told.
     fn change_in(&self) -> Duration {
         const UNKNOWN: Duration = Duration::from_secs(60);
-        let span = |entry: &Entry| entry.form().map_or(UNKNOWN, |form| form.ttl.get());
+        let span = |entry: &Entry| entry.value().map_or(UNKNOWN, |value| value.ttl.get());
         let holders = self.entries[..self.holders()].iter();
         holders.map(span).min().unwrap_or_default()
     }
@@ -186,7 +186,7 @@ impl Queue {
 
     fn holder(&self, at: usize, wall: Option<u64>) -> Holder {
         let entry = &self.entries[at];
-        let Who::Ours(form) = &entry.who else {
+        let Who::Ours(value) = &entry.who else {
             let (shown, note) = match &entry.who {
                 Who::Foreign { shown, note } => (shown.clone(), note.clone()),
                 _ => (entry.key.clone(), None),
@@ -197,14 +197,14 @@ impl Queue {
             holder.note = note;
             return holder;
         };
-        let left = entry.left.unwrap_or(form.ttl.get());
-        let mut holder = Holder::new(&form.owner, form.mode, self.phase(at).token, left);
-        holder.note.clone_from(&form.note);
+        let left = entry.left.unwrap_or(value.ttl.get());
+        let mut holder = Holder::new(&value.owner, value.mode, self.phase(at).token, left);
+        holder.note.clone_from(&value.note);
         holder.held_for = wall
-            .zip(form.since)
+            .zip(value.since)
             .and_then(|(now, since)| now.checked_sub(since))
             .map(Duration::from_micros);
-        if form.kept {
+        if value.kept {
             holder.kind = HolderKind::Kept;
         }
         holder
@@ -239,17 +239,17 @@ impl Blocker {
 }
 
 impl Entry {
-    pub const fn form(&self) -> Option<&Form> {
+    pub const fn value(&self) -> Option<&EntryValue> {
         match &self.who {
-            Who::Ours(form) => Some(form),
+            Who::Ours(value) => Some(value),
             Who::Unread | Who::Foreign { .. } => None,
         }
     }
 
     /// Whether it is of this owner.
     pub fn is_of(&self, owner: &Owner) -> bool {
-        match self.form() {
-            Some(form) => form.owner == *owner,
+        match self.value() {
+            Some(value) => value.owner == *owner,
             None => self.unique.as_deref() == Some(unique(owner)),
         }
     }
@@ -257,7 +257,7 @@ impl Entry {
     /// What names it when it is to be put out.
     pub(super) fn is_called(&self, observed: &str) -> bool {
         match &self.who {
-            Who::Ours(form) => form.owner.as_str() == observed,
+            Who::Ours(value) => value.owner.as_str() == observed,
             Who::Foreign { shown, .. } => shown == observed,
             Who::Unread => false,
         }
@@ -267,7 +267,7 @@ impl Entry {
         let ticket = fencing(self.created).get();
         let left = self.left.unwrap_or_default();
         match &self.who {
-            Who::Ours(form) => Waiting::new(&form.owner, form.mode, ticket, left),
+            Who::Ours(value) => Waiting::new(&value.owner, value.mode, ticket, left),
             Who::Foreign { shown, .. } => {
                 let mut waiting = Waiting::foreign(shown.clone(), self.mode, ticket);
                 waiting.alive_for = left;
@@ -278,7 +278,7 @@ impl Entry {
     }
 
     fn phase(&self) -> Option<FencingToken> {
-        self.form()?.phase
+        self.value()?.phase
     }
 }
 
@@ -308,7 +308,7 @@ mod tests {
             created,
             version: created,
             session: 1,
-            who: Who::Ours(Form::new(owner, mode, Ttl::DEFAULT)),
+            who: Who::Ours(EntryValue::new(owner, mode, Ttl::DEFAULT)),
             left: None,
         }
     }
@@ -317,8 +317,8 @@ mod tests {
     fn queue(entries: &[(Mode, Option<u64>)]) -> Queue {
         let entry = |(at, &(mode, phase)): (i64, &(Mode, Option<u64>))| {
             let mut entry = entry(10 + at, mode);
-            if let Who::Ours(form) = &mut entry.who {
-                form.phase = phase.map(|it| FencingToken::new(it).unwrap());
+            if let Who::Ours(value) = &mut entry.who {
+                value.phase = phase.map(|it| FencingToken::new(it).unwrap());
             }
             entry
         };

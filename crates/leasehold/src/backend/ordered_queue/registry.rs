@@ -108,7 +108,7 @@ impl<S: QueueStore> OrderedQueue<S> {
                 }),
             });
             started = Some(Task {
-                line: Arc::clone(self),
+                ordered: Arc::clone(self),
                 name: name.clone(),
                 owner: owner.clone(),
                 stage: Stage::Absent,

@@ -15,13 +15,14 @@ use crate::{
 
 /// Gives up whatever `owner` has of `name`.
 pub async fn release<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     name: &Name,
     owner: &Owner,
     min_hold: Option<Duration>,
 ) -> Result<Released, Failure> {
     let min_hold = min_hold.filter(|_| S::MOVES);
-    line.call(name, owner, |reply| Message::Release(min_hold, reply))
+    ordered
+        .call(name, owner, |reply| Message::Release(min_hold, reply))
         .await
 }
 
@@ -33,16 +34,18 @@ impl<S: QueueStore> Task<S> {
         let cause = match &self.stage {
             Stage::Absent => return self.release_unknown(min_hold).await,
             Stage::Kept(entry, _) => {
-                if self.line.reread(&self.name, entry).await?.is_none() {
+                if self.ordered.reread(&self.name, entry).await?.is_none() {
                     self.forget();
                 }
                 return Ok(Released::NotOurs);
             }
-            Stage::Held(holder) => match left(min_hold, holder.held_for(self.line.clock.now())) {
-                // A failure leaves it held: a removal would cut the minimum hold short.
-                Some(left) => return Box::pin(self.keep(holder.entry.clone(), left)).await,
-                None => Cause::Released,
-            },
+            Stage::Held(holder) => {
+                match left(min_hold, holder.held_for(self.ordered.clock.now())) {
+                    // A failure leaves it held: a removal would cut the minimum hold short.
+                    Some(left) => return Box::pin(self.keep(holder.entry.clone(), left)).await,
+                    None => Cause::Released,
+                }
+            }
             Stage::Removing(removal) if removal.cause == Cause::Released => Cause::Released,
             Stage::Creating(_) | Stage::Waiting(_) | Stage::Removing(_) => Cause::Withdrawn,
         };
@@ -54,13 +57,13 @@ impl<S: QueueStore> Task<S> {
         {
             // Atomically, so that a batched renewal either comes first or is refused.
             let mut shared = self.handle.shared();
-            if shared.deadline > self.line.clock.now() {
+            if shared.deadline > self.ordered.clock.now() {
                 return;
             }
             shared.renewable = None;
         }
         let cause = match &self.stage {
-            Stage::Removing(_) if !self.line.cleanups.try_take(self.line.clock.now()) => {
+            Stage::Removing(_) if !self.ordered.cleanups.try_take(self.ordered.clock.now()) => {
                 return self.prolong(hedge::CLEANUP);
             }
             Stage::Removing(removal) => removal.cause,
@@ -79,7 +82,7 @@ impl<S: QueueStore> Task<S> {
             cause: Cause::Withdrawn,
             may_have_moved: false,
         };
-        let due = self.line.clock.now().after(hedge::CLEANUP);
+        let due = self.ordered.clock.now().after(hedge::CLEANUP);
         self.set(Stage::Removing(removal), due);
     }
 
@@ -101,10 +104,10 @@ impl<S: QueueStore> Task<S> {
             cause,
             may_have_moved,
         };
-        self.set(Stage::Removing(removal.clone()), self.line.clock.now());
+        self.set(Stage::Removing(removal.clone()), self.ordered.clock.now());
         let result = self.try_remove(&removal).await;
         let is_unanswered = result.as_ref().is_err_and(Failure::is_transient);
-        self.line.cleanups.record(!is_unanswered);
+        self.ordered.cleanups.record(!is_unanswered);
         let may_remain = !removal.session.is_over() || (may_have_moved && cause != Cause::Expired);
         match result {
             Err(it) if may_remain && (it.is_transient() || it.kind() == ErrorKind::Denied) => {
@@ -131,7 +134,7 @@ impl<S: QueueStore> Task<S> {
                 _ => Released::NotOurs,
             },
         };
-        self.line.steps.retire(removal.session.clone()).await?;
+        self.ordered.store.retire(removal.session.clone()).await?;
         Ok(released)
     }
 
@@ -141,7 +144,7 @@ impl<S: QueueStore> Task<S> {
             if self.delete(&entry, true).await? {
                 return Ok(());
             }
-            match self.line.reread(&self.name, &entry).await? {
+            match self.ordered.reread(&self.name, &entry).await? {
                 Some(current) if current.session == session => entry = current,
                 _ => return Ok(()),
             }
@@ -151,14 +154,14 @@ impl<S: QueueStore> Task<S> {
 
     /// Releases the owner's entries by a read: a detached lease, or one of an unanswered attempt.
     async fn release_unknown(&mut self, min_hold: Option<Duration>) -> Result<Released, Failure> {
-        let queue = self.line.queue(&self.name).await?;
+        let queue = self.ordered.queue(&self.name).await?;
         let mut released = Released::NotOurs;
         for (at, entry) in queue.entries.iter().enumerate() {
             if !entry.is_of(&self.owner) || is_kept(entry) {
                 continue;
             }
             let holds = at < queue.holders();
-            let age = entry.form().filter(|_| holds).map(|form| self.age(form));
+            let age = entry.value().filter(|_| holds).map(|value| self.age(value));
             if let Some(left) = age.and_then(|age| left(min_hold, age)) {
                 return Box::pin(self.keep(entry.clone(), left)).await;
             }
@@ -173,10 +176,10 @@ impl<S: QueueStore> Task<S> {
         // The store finds the head by a scan, which seldom pays when a waiter leaves a long queue.
         let is_withdrawn =
             matches!(&self.stage, Stage::Removing(it) if it.cause != Cause::Released);
-        let wants_head = !(is_withdrawn && self.line.waiters.is_long(&self.name));
+        let wants_head = !(is_withdrawn && self.ordered.waiters.is_long(&self.name));
         let removed = self
-            .line
-            .steps
+            .ordered
+            .store
             .remove(entry, if_unchanged, wants_head)
             .await?;
         removed.then.and_then(|head| self.pass_on(head));
@@ -190,7 +193,10 @@ impl<S: QueueStore> Task<S> {
             .entries
             .first()
             .filter(|it| it.mode == Mode::Exclusive)?;
-        let handle = self.line.registry.find(&self.name, &next.form()?.owner)?;
+        let handle = self
+            .ordered
+            .registry
+            .find(&self.name, &next.value()?.owner)?;
         handle.send(Message::Changed(Some(head)));
         Some(())
     }
@@ -212,34 +218,39 @@ impl<S: QueueStore> Task<S> {
 
     /// Leaves the name taken for `left` more, whatever becomes of this process.
     async fn keep(&mut self, mut entry: Entry, left: Duration) -> Result<Released, Failure> {
-        let until = self.line.clock.now().after(left);
+        let until = self.ordered.clock.now().after(left);
         let micros = u64::try_from(left.as_micros()).unwrap_or(u64::MAX);
-        let ends = self.line.clock.wall_micros().saturating_add(micros);
+        let ends = self.ordered.clock.wall_micros().saturating_add(micros);
         let was_in_doubt = matches!(&self.stage, Stage::Held(it) if it.in_doubt);
         let session = self.session_to_keep(left).await?;
         self.begin_write();
         for _ in 0..ROUNDS {
-            let Some(mut form) = entry.form().cloned() else {
+            let Some(mut value) = entry.value().cloned() else {
                 return Ok(Released::NotOurs);
             };
-            (form.kept, form.note, form.ttl) = (true, None, Ttl::clamped(left));
-            form.until = Some((ends, self.line.steps.term()));
+            (value.kept, value.note, value.ttl) = (true, None, Ttl::clamped(left));
+            value.until = Some((ends, self.ordered.store.term()));
             if let Some(entry) = self
-                .line
-                .steps
-                .write(&entry, &form, Some(&session), None)
+                .ordered
+                .store
+                .write(&entry, &value, Some(&session), None)
                 .await?
             {
                 let old = self.stage.session().cloned();
                 self.set(Stage::Kept(entry, session), until);
                 if let Some(old) = old {
-                    let _ = self.line.steps.retire(old).await;
+                    let _ = self.ordered.store.retire(old).await;
                 }
                 return Ok(Released::Kept);
             }
             // Unless this task wrote it, a kept entry was released by another process.
             let is_ours = |it: &Entry| !is_kept(it) || was_in_doubt || it.session == session.id();
-            let Some(current) = self.line.reread(&self.name, &entry).await?.filter(is_ours) else {
+            let Some(current) = self
+                .ordered
+                .reread(&self.name, &entry)
+                .await?
+                .filter(is_ours)
+            else {
                 self.forget();
                 return Ok(Released::NotOurs);
             };
@@ -250,7 +261,7 @@ impl<S: QueueStore> Task<S> {
 }
 
 pub(super) fn is_kept(entry: &Entry) -> bool {
-    entry.form().is_some_and(|form| form.kept)
+    entry.value().is_some_and(|value| value.kept)
 }
 
 /// What is left of a minimum hold.

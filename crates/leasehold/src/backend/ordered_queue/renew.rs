@@ -17,16 +17,16 @@ const AT_ONCE: usize = 32;
 
 /// Renews leases, with one keepalive for their sessions and one check of their versions.
 pub async fn renew<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     renewals: &[Renewal],
 ) -> Vec<Result<Renewed, Failure>> {
-    let (sent, permits) = (line.clock.now(), Arc::new(Semaphore::new(AT_ONCE)));
+    let (sent, permits) = (ordered.clock.now(), Arc::new(Semaphore::new(AT_ONCE)));
     let (mut batch, mut entries, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
     let mut calls = Vec::new();
     for (at, renewal) in renewals.iter().enumerate() {
-        let mut update = prepare(line, renewal, Edit::None, sent);
+        let mut update = prepare(ordered, renewal, Edit::None, sent);
         update.permits = Some(Arc::clone(&permits));
-        let handle = line.registry.find(&renewal.name, &renewal.owner);
+        let handle = ordered.registry.find(&renewal.name, &renewal.owner);
         match handle.and_then(|it| Some((it.shared().renewable.clone()?, Arc::clone(&it)))) {
             Some(((token, entry, session), handle))
                 if token == renewal.token && !session.is_over() && session.serves(renewal.ttl) =>
@@ -35,13 +35,13 @@ pub async fn renew<S: QueueStore>(
                 entries.push(entry);
                 sessions.push(session);
             }
-            _ => calls.push((at, send(line, update))),
+            _ => calls.push((at, send(ordered, update))),
         }
     }
     let context = Context::renewing(renewals.iter().map(|it| it.ttl.get()));
     let (kept, same) = join!(
-        context.scope(line.steps.renew(&sessions, sent)),
-        context.scope(line.steps.check(&entries))
+        context.scope(ordered.store.renew(&sessions, sent)),
+        context.scope(ordered.store.check(&entries))
     );
     let outcome = kept.and_then(|kept| Ok((kept, same?)));
     let mut answers = Vec::with_capacity(renewals.len());
@@ -62,11 +62,11 @@ pub async fn renew<S: QueueStore>(
                 .as_ref()
                 .is_some_and(|it| it.1 == entries[index])
         {
-            shared.deadline = shared.deadline.max(line.clock.now().after(ttl.get()));
+            shared.deadline = shared.deadline.max(ordered.clock.now().after(ttl.get()));
             answers.push((at, Ok(Renewed::Renewed(ttl))));
         } else {
             drop(shared);
-            calls.push((at, send(line, update)));
+            calls.push((at, send(ordered, update)));
         }
     }
     for (at, call) in calls {
@@ -78,42 +78,50 @@ pub async fn renew<S: QueueStore>(
 
 /// Binds a lease to nothing but its TTL.
 pub async fn detach<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
     super::outliving::<S>("detached leases")?;
-    send(line, prepare(line, renewal, Edit::Detach, line.clock.now())).await
+    send(
+        ordered,
+        prepare(ordered, renewal, Edit::Detach, ordered.clock.now()),
+    )
+    .await
 }
 
 /// Turns a writer into a reader, in the same place of the queue.
 pub async fn downgrade<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
     send(
-        line,
-        prepare(line, renewal, Edit::Downgrade, line.clock.now()),
+        ordered,
+        prepare(ordered, renewal, Edit::Downgrade, ordered.clock.now()),
     )
     .await
 }
 
 /// Publishes a note about a holder, or takes it back.
 pub async fn annotate<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
     note: Option<&str>,
 ) -> Result<Renewed, Failure> {
     let edit = Edit::Note(note.map(str::to_owned));
-    send(line, prepare(line, renewal, edit, line.clock.now())).await
+    send(
+        ordered,
+        prepare(ordered, renewal, edit, ordered.clock.now()),
+    )
+    .await
 }
 
 fn prepare<S: QueueStore>(
-    line: &OrderedQueue<S>,
+    ordered: &OrderedQueue<S>,
     renewal: &Renewal,
     edit: Edit,
     sent: Instant,
 ) -> Update {
-    let handle = line.registry.find(&renewal.name, &renewal.owner);
+    let handle = ordered.registry.find(&renewal.name, &renewal.owner);
     Update {
         renewal: renewal.clone(),
         edit,
@@ -125,9 +133,9 @@ fn prepare<S: QueueStore>(
 }
 
 fn send<S: QueueStore>(
-    line: &Arc<OrderedQueue<S>>,
+    ordered: &Arc<OrderedQueue<S>>,
     update: Update,
 ) -> impl Future<Output = Result<Renewed, Failure>> + Send + use<S> {
     let (name, owner) = (update.renewal.name.clone(), update.renewal.owner.clone());
-    line.call(&name, &owner, move |reply| Message::Update(update, reply))
+    ordered.call(&name, &owner, move |reply| Message::Update(update, reply))
 }

@@ -23,7 +23,7 @@ use crate::{
 
 /// Serves one message at a time, each to its end. It ends when it has no entry and no message.
 pub(super) struct Task<S: QueueStore> {
-    pub(super) line: Arc<OrderedQueue<S>>,
+    pub(super) ordered: Arc<OrderedQueue<S>>,
     pub(super) name: Name,
     pub(super) owner: Owner,
     pub(super) stage: Stage<S::Session>,
@@ -154,7 +154,7 @@ impl<L> Holder<L> {
 
 impl<S: QueueStore> Task<S> {
     pub(super) fn spawn(self) {
-        spawn_on(&self.line.runtime.clone(), self.run());
+        spawn_on(&self.ordered.runtime.clone(), self.run());
     }
 
     async fn run(mut self) {
@@ -208,7 +208,7 @@ impl<S: QueueStore> Task<S> {
                     if matches!(&self.stage, Stage::Held(it) if it.entry.created == created) {
                         self.forget();
                         let owner = self.owner.clone();
-                        self.line.notify(Event::Revoked { owner });
+                        self.ordered.notify(Event::Revoked { owner });
                     }
                 }
                 Message::Deadline => Box::pin(self.on_deadline()).await,
@@ -219,7 +219,10 @@ impl<S: QueueStore> Task<S> {
     /// A caller that has timed out cannot know that its attempt has sent nothing, so it withdraws.
     /// That needs no request. Returns the next message if it is another.
     async fn answer_withdrawal(&mut self) -> Option<Box<Message<S>>> {
-        let message = self.line.clock.within(hedge::CLEANUP, self.mailbox.recv());
+        let message = self
+            .ordered
+            .clock
+            .within(hedge::CLEANUP, self.mailbox.recv());
         match *message.await?? {
             Message::Release(_, reply) => {
                 let _ = reply.send(Ok(Released::NotOurs));
@@ -233,22 +236,22 @@ impl<S: QueueStore> Task<S> {
         if received.is_some() {
             return received;
         }
-        let (line, is_idle) = (&self.line, || self.mailbox.is_empty());
-        if matches!(self.stage, Stage::Absent) && line.registry.remove_if(self, is_idle) {
+        let (ordered, is_idle) = (&self.ordered, || self.mailbox.is_empty());
+        if matches!(self.stage, Stage::Absent) && ordered.registry.remove_if(self, is_idle) {
             return None;
         }
         let has_deadline = !matches!(self.stage, Stage::Absent | Stage::Creating(_));
         let deadline = self.handle.shared().deadline;
         let timer = async {
             if has_deadline {
-                line.clock.sleep_until(deadline).await
+                ordered.clock.sleep_until(deadline).await
             } else {
                 pending().await
             }
         };
         tokio::select! { biased;
             message = self.mailbox.recv() => message,
-            () = line.stop.cancelled() => None,
+            () = ordered.stop.cancelled() => None,
             () = timer => Some(Box::new(Message::Deadline)),
         }
     }
@@ -272,7 +275,7 @@ impl<S: QueueStore> Task<S> {
     /// Postpones the deadline to at least `span` from now.
     pub(super) fn prolong(&self, span: Duration) {
         let mut shared = self.handle.shared();
-        shared.deadline = shared.deadline.max(self.line.clock.now().after(span));
+        shared.deadline = shared.deadline.max(self.ordered.clock.now().after(span));
     }
 
     /// Suspends batched renewals: one that overtook the write could be undone by it.
@@ -298,6 +301,6 @@ impl<S: QueueStore> Task<S> {
 
 impl<S: QueueStore> Drop for Task<S> {
     fn drop(&mut self) {
-        self.line.registry.remove_if(self, || true);
+        self.ordered.registry.remove_if(self, || true);
     }
 }

@@ -30,7 +30,7 @@ pub(super) enum Position {
 impl<S: QueueStore> Task<S> {
     /// Finds the waiter in `queue`. If it joins other holders, it writes down their fencing token.
     pub(super) async fn locate(&mut self, mut queue: Queue) -> Result<Position, Failure> {
-        let (line, Stage::Waiting(waiter)) = (&self.line, &mut self.stage) else {
+        let (ordered, Stage::Waiting(waiter)) = (&self.ordered, &mut self.stage) else {
             return Ok(Position::Gone);
         };
         for round in 0..ROUNDS {
@@ -40,31 +40,32 @@ impl<S: QueueStore> Task<S> {
             let mode = queue.entries[at].mode;
             if queue.turn(at) != Turn::Now {
                 let behind = queue.behind(at, mode);
-                let join = || line.waiters.join(&self.name, &waiter.entry);
+                let join = || ordered.waiters.join(&self.name, &waiter.entry);
                 waiter.membership.get_or_insert_with(join);
-                line.waiters
-                    .observe(&self.name, &queue, &behind, line.clock.now());
+                ordered
+                    .waiters
+                    .observe(&self.name, &queue, &behind, ordered.clock.now());
                 return Ok(Position::Waits(behind));
             }
             if queue.entries[at].who != Who::Unread {
                 waiter.entry = queue.entries[at].clone();
             }
-            let Some(mut form) = waiter.entry.form().cloned() else {
+            let Some(mut value) = waiter.entry.value().cloned() else {
                 return Ok(Position::Gone);
             };
             let phase = queue.phase(at);
             // Those behind a permit learn from its write that it came in.
             let may_have_successor = waiter.membership.is_some() || at + 1 < queue.entries.len();
             let is_watched = may_have_successor && matches!(mode, Mode::Permit { .. });
-            if phase.source.is_none() && (!is_watched || form.phase.is_some()) {
+            if phase.source.is_none() && (!is_watched || value.phase.is_some()) {
                 return Ok(Position::Holds(phase.token));
             }
-            form.phase = Some(phase.token);
-            form.since = form.since.or(Some(line.clock.wall_micros()));
+            value.phase = Some(phase.token);
+            value.since = value.since.or(Some(ordered.clock.wall_micros()));
             let source = phase.source.map(|at| &queue.entries[at]);
-            let written = line
-                .steps
-                .write(&waiter.entry, &form, Some(&waiter.session), source);
+            let written = ordered
+                .store
+                .write(&waiter.entry, &value, Some(&waiter.session), source);
             if let Some(entry) = written.await? {
                 waiter.entry = entry;
                 return Ok(Position::Holds(phase.token));
@@ -72,8 +73,8 @@ impl<S: QueueStore> Task<S> {
             // The source of the token has left or changed. The second time, it may rather be that an
             // unanswered write has changed this entry.
             queue = match round {
-                1 => line.queue_of(&self.name, &self.owner).await?,
-                _ => line.queue(&self.name).await?,
+                1 => ordered.queue_of(&self.name, &self.owner).await?,
+                _ => ordered.queue(&self.name).await?,
             };
         }
         Err(super::changes_too_fast())
@@ -85,16 +86,16 @@ impl<S: QueueStore> Task<S> {
         seen: Option<Queue>,
         sent: Instant,
     ) -> Result<Position, Failure> {
-        let (line, Stage::Waiting(waiter)) = (&self.line, &self.stage) else {
+        let (ordered, Stage::Waiting(waiter)) = (&self.ordered, &self.stage) else {
             return Ok(Position::Gone);
         };
         let queue = async {
             match seen.filter(|queue| queue.place(&waiter.entry).is_some()) {
                 Some(queue) => Ok(queue),
-                None => line.steps.find(&self.name, &waiter.entry).await,
+                None => ordered.store.find(&self.name, &waiter.entry).await,
             }
         };
-        let (kept, queue) = join!(line.keeps(&waiter.session, sent), queue);
+        let (kept, queue) = join!(ordered.keeps(&waiter.session, sent), queue);
         if !kept? {
             return Ok(Position::Gone);
         }
@@ -103,7 +104,8 @@ impl<S: QueueStore> Task<S> {
 
     /// Handles a hint that the queue has changed, and notifies the waiter of the outcome.
     pub(super) async fn on_change(&mut self, seen: Option<Queue>) {
-        if seen.is_none() && self.line.waiters.is_long(&self.name) && self.watch_earlier_waiter() {
+        if seen.is_none() && self.ordered.waiters.is_long(&self.name) && self.watch_earlier_waiter()
+        {
             return;
         }
         let Stage::Waiting(waiter) = &mut self.stage else {
@@ -111,21 +113,26 @@ impl<S: QueueStore> Task<S> {
         };
         if waiter.checks_turn_itself(seen.is_some()) {
             if waiter.blocked.take().is_some() {
-                self.handle.shared().deadline = self.line.clock.now().after(patience(waiter.ttl));
+                self.handle.shared().deadline =
+                    self.ordered.clock.now().after(patience(waiter.ttl));
                 let owner = self.owner.clone();
-                self.line.notify(Event::Again { owner });
+                self.ordered.notify(Event::Again { owner });
             }
             return;
         }
         let (session, ttl, seq) = (waiter.session.clone(), waiter.ttl, waiter.seq);
         let blocked = waiter.blocked.as_ref().map(|it| (it.0, it.1.clone()));
-        let (name, owner, sent) = (self.name.clone(), self.owner.clone(), self.line.clock.now());
+        let (name, owner, sent) = (
+            self.name.clone(),
+            self.owner.clone(),
+            self.ordered.clock.now(),
+        );
         match (self.refresh(seen, sent).await, blocked) {
             (Ok(Position::Holds(token)), _) => {
                 self.promote(token, first(&session, ttl, None));
                 // The event has no room for a TTL that is shorter than requested; an answer has.
                 let is_short = session.in_effect(ttl) < ttl || !session.serves(handed_over(ttl));
-                self.line.notify(if is_short {
+                self.ordered.notify(if is_short {
                     Event::Again { owner }
                 } else {
                     Event::Granted {
@@ -139,7 +146,7 @@ impl<S: QueueStore> Task<S> {
             (Ok(Position::Waits(behind)), _) => self.block(sent, behind, Duration::ZERO),
             (Ok(Position::Gone), _) => {
                 self.forget();
-                self.line.notify(Event::Again { owner });
+                self.ordered.notify(Event::Again { owner });
             }
             (Err(_), Some((at, behind))) => self.block(at, behind, RETRY),
             (Err(_), None) => {}
@@ -156,10 +163,10 @@ impl<S: QueueStore> Task<S> {
         else {
             return false;
         };
-        let Some((at, behind)) = self
-            .line
-            .waiters
-            .behind(&self.name, entry, self.line.clock.now())
+        let Some((at, behind)) =
+            self.ordered
+                .waiters
+                .behind(&self.name, entry, self.ordered.clock.now())
         else {
             return false;
         };
@@ -174,7 +181,7 @@ impl<S: QueueStore> Task<S> {
 
     /// The position of an entry that was appended without a read of its queue.
     pub(super) async fn locate_at_tail(&mut self, sent: Instant) -> Result<Position, Failure> {
-        let OrderedQueue { waiters, clock, .. } = &*self.line;
+        let OrderedQueue { waiters, clock, .. } = &*self.ordered;
         // Others may watch an exclusive entry even if it holds, but a permit only if it waits.
         if let Stage::Waiting(Waiter {
             entry, membership, ..
@@ -186,7 +193,7 @@ impl<S: QueueStore> Task<S> {
                 .within(FIRST_READ, waiters.first_read(&self.name, entry))
                 .await;
             if let Some((at, behind)) = waiters.behind(&self.name, entry, sent) {
-                let behind = behind.aged(sent - at, self.line.steps.can_watch());
+                let behind = behind.aged(sent - at, self.ordered.store.can_watch());
                 return Ok(Position::Waits(behind));
             }
         }
@@ -226,7 +233,7 @@ impl<S: QueueStore> Task<S> {
         token: FencingToken,
         age: Duration,
     ) {
-        let now = self.line.clock.now();
+        let now = self.ordered.clock.now();
         let holder = Holder {
             _watch: self.watch_own(entry.clone()),
             entry,

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Entry, Form, Queue, QueueStore, ROUNDS, Session as _,
+    Entry, EntryValue, Queue, QueueStore, ROUNDS, Session as _,
     task::{Cause, Stage, Task},
 };
 use crate::backend::{Failure, hedge::Context};
@@ -46,7 +46,7 @@ impl<S: QueueStore> Task<S> {
         let is_late = update.gone.as_ref().is_some_and(|it| it.is_cancelled());
         let is_released = matches!(&self.stage, Stage::Removing(it) if it.cause != Cause::Expired);
         if is_released || (is_late && update.edit != Edit::Detach) {
-            return Ok(lost(&self.line.queue(&self.name).await?));
+            return Ok(lost(&self.ordered.queue(&self.name).await?));
         }
         let renewed = self.renew(&update.renewal, &update.edit, update.sent);
         Context::renewing([update.renewal.ttl.get()].into_iter())
@@ -71,7 +71,7 @@ impl<S: QueueStore> Task<S> {
             let entry = match cached.take().filter(|_| is_ours) {
                 Some(entry) => entry,
                 None => {
-                    let queue = self.line.queue_of(&self.name, &self.owner).await?;
+                    let queue = self.ordered.queue_of(&self.name, &self.owner).await?;
                     match find(&queue, renewal).filter(|_| is_ours) {
                         Some(entry) => entry.clone(),
                         None => return Ok(self.lose(&queue)),
@@ -79,7 +79,7 @@ impl<S: QueueStore> Task<S> {
                 }
             };
             // A writer's lease would give an exclusive guard beside readers.
-            if *edit == Edit::Detach && entry.form().is_some_and(|it| it.mode != renewal.mode) {
+            if *edit == Edit::Detach && entry.value().is_some_and(|it| it.mode != renewal.mode) {
                 return Ok(Renewed::NotOurs);
             }
             if let Some(ttl) = self.try_renew(entry, renewal, edit, sent).await? {
@@ -96,7 +96,7 @@ impl<S: QueueStore> Task<S> {
         renewal: &Renewal,
         sent: Instant,
     ) -> Result<Option<Ttl>, Failure> {
-        let (Stage::Held(holder), steps) = (&self.stage, &self.line.steps) else {
+        let (Stage::Held(holder), store) = (&self.stage, &self.ordered.store) else {
             return Ok(None);
         };
         let (sessions, ttl) = (
@@ -111,11 +111,11 @@ impl<S: QueueStore> Task<S> {
             Some(until) => until - sent >= ttl.get(),
             // A move to a session that has ended is refused from now on, so the check settles it.
             None if sessions.iter().all(|it| it.serves(ttl)) => {
-                steps.keep(sessions, sent).await?[0]
+                store.keep(sessions, sent).await?[0]
             }
             None => false,
         };
-        let is_renewed = lasts && steps.check(slice::from_ref(&holder.entry)).await? == [true];
+        let is_renewed = lasts && store.check(slice::from_ref(&holder.entry)).await? == [true];
         Ok(is_renewed
             .then_some(ttl)
             .inspect(|ttl| self.prolong(ttl.get())))
@@ -138,10 +138,10 @@ impl<S: QueueStore> Task<S> {
         edit: &Edit,
         sent: Instant,
     ) -> Result<Option<Ttl>, Failure> {
-        let (line, Some(stored)) = (Arc::clone(&self.line), entry.form()) else {
+        let (ordered, Some(stored)) = (Arc::clone(&self.ordered), entry.value()) else {
             return Ok(None);
         };
-        let mut form = self.edited(stored, edit);
+        let mut value = self.edited(stored, edit);
         let own = self.stage.session().filter(|it| it.id() == entry.session);
         let own = own.cloned();
         let (is_current, hold_until) = match &self.stage {
@@ -162,17 +162,17 @@ impl<S: QueueStore> Task<S> {
         let stays = |it: &S::Session| *edit != Edit::Detach && !it.is_over() && fits(it);
         let is_foreign = own.is_none();
         let written = if let Some(session) = own.filter(stays) {
-            if !is_covered && !line.keeps(&session, sent).await? {
+            if !is_covered && !ordered.keeps(&session, sent).await? {
                 return Ok(None);
             }
-            if is_current && form == *stored {
-                let is_same = line.steps.check(slice::from_ref(&entry)).await? == [true];
+            if is_current && value == *stored {
+                let is_same = ordered.store.check(slice::from_ref(&entry)).await? == [true];
                 let renewed = is_same.then(|| session.in_effect(asked));
                 return Ok(renewed.inspect(|ttl| self.prolong(ttl.get())));
             }
             self.begin_update(&entry, None);
-            form.ttl = ttl;
-            let write = line.steps.write(&entry, &form, Some(&session), None);
+            value.ttl = ttl;
+            let write = ordered.store.write(&entry, &value, Some(&session), None);
             match write.await {
                 Err(failure) if *edit == Edit::None => {
                     let renewed = self.renew_in_doubt(renewal, sent).await?;
@@ -181,8 +181,8 @@ impl<S: QueueStore> Task<S> {
                 written => written?.map(|entry| (entry, session)),
             }
         } else {
-            form.ttl = ttl;
-            self.move_entry(&entry, &form, is_foreign).await?
+            value.ttl = ttl;
+            self.move_entry(&entry, &value, is_foreign).await?
         };
         let Some((entry, session)) = written else {
             return Ok(None);
@@ -197,25 +197,26 @@ impl<S: QueueStore> Task<S> {
                 it.hold_until = hold_until.filter(|_| is_covered && old.is_none());
                 self.finish_update(entry);
             }
-            _ => self.hold(entry, session, renewal.token, self.age(&form)),
+            _ => self.hold(entry, session, renewal.token, self.age(&value)),
         }
         // Another process may have been promised the whole stored TTL.
         self.prolong(effective.covering(is_foreign.then_some(promised)).get());
         if let Some(old) = old {
             // If this fails, the old session expires.
-            let _ = line.steps.retire(old).await;
+            let _ = ordered.store.retire(old).await;
         }
         Ok(Some(effective))
     }
 
-    /// Writes `form` on a new session; `None` if `entry` is out of date or cannot move.
+    /// Writes `value` on a new session; `None` if `entry` is out of date or cannot move.
     async fn move_entry(
         &mut self,
         entry: &Entry,
-        form: &Form,
+        value: &EntryValue,
         is_foreign: bool,
     ) -> Result<Option<(Entry, S::Session)>, Failure> {
-        let (line, Some(stored), true) = (Arc::clone(&self.line), entry.form(), S::MOVES) else {
+        let (ordered, Some(stored), true) = (Arc::clone(&self.ordered), entry.value(), S::MOVES)
+        else {
             return Ok(None);
         };
         let has_pending_move =
@@ -224,7 +225,7 @@ impl<S: QueueStore> Task<S> {
         // A new version also ends an earlier move, so that failed ones do not pile up.
         if is_foreign || has_pending_move {
             self.begin_update(&entry, None);
-            let Some(fenced) = line.steps.write(&entry, stored, None, None).await? else {
+            let Some(fenced) = ordered.store.write(&entry, stored, None, None).await? else {
                 return Ok(None);
             };
             entry = fenced;
@@ -233,12 +234,12 @@ impl<S: QueueStore> Task<S> {
             }
         }
         // Batched renewals go on meanwhile, so the session is kept alive again after the last.
-        let session = self.new_session(form.ttl).await?;
+        let session = self.new_session(value.ttl).await?;
         self.begin_update(&entry, Some(&session));
-        if !line.keeps(&session, line.clock.now()).await? {
+        if !ordered.keeps(&session, ordered.clock.now()).await? {
             return Ok(None);
         }
-        let write = line.steps.write(&entry, form, Some(&session), None);
+        let write = ordered.store.write(&entry, value, Some(&session), None);
         Ok(write.await?.map(|entry| (entry, session)))
     }
 
@@ -267,27 +268,27 @@ impl<S: QueueStore> Task<S> {
         }
     }
 
-    fn edited(&self, stored: &Form, edit: &Edit) -> Form {
-        let (mut form, clock) = (stored.clone(), &self.line.clock);
+    fn edited(&self, stored: &EntryValue, edit: &Edit) -> EntryValue {
+        let (mut value, clock) = (stored.clone(), &self.ordered.clock);
         match (edit, &self.stage) {
-            (Edit::Downgrade, _) if form.mode == Mode::Exclusive => form.mode = Mode::Read,
-            (Edit::Note(note), _) => form.note.clone_from(note),
+            (Edit::Downgrade, _) if value.mode == Mode::Exclusive => value.mode = Mode::Read,
+            (Edit::Note(note), _) => value.note.clone_from(note),
             // The next process counts the minimum hold from this.
             (Edit::Detach, Stage::Held(holder)) => {
                 let held = u64::try_from(holder.held_for(clock.now()).as_micros());
-                form.since = held.ok().map(|it| clock.wall_micros().saturating_sub(it));
+                value.since = held.ok().map(|it| clock.wall_micros().saturating_sub(it));
             }
             _ => {}
         }
-        form
+        value
     }
 
     /// A session that lasts for `ttl` from now on.
     pub(super) async fn new_session(&self, ttl: Ttl) -> Result<S::Session, Failure> {
-        let now = self.line.clock.now();
+        let now = self.ordered.clock.now();
         for _ in 0..ROUNDS {
-            let session = self.line.steps.session(ttl, None).await?;
-            if self.line.keeps(&session, now).await? {
+            let session = self.ordered.store.session(ttl, None).await?;
+            if self.ordered.keeps(&session, now).await? {
                 return Ok(session);
             }
         }
@@ -295,9 +296,9 @@ impl<S: QueueStore> Task<S> {
     }
 
     /// How long ago another process's entry was granted, by the wall clock.
-    pub(super) fn age(&self, form: &Form) -> Duration {
-        let now = self.line.clock.wall_micros();
-        Duration::from_micros(now.saturating_sub(form.since.unwrap_or(now)))
+    pub(super) fn age(&self, value: &EntryValue) -> Duration {
+        let now = self.ordered.clock.wall_micros();
+        Duration::from_micros(now.saturating_sub(value.since.unwrap_or(now)))
     }
 }
 
@@ -314,5 +315,5 @@ fn lost(queue: &Queue) -> Renewed {
 fn find<'a>(queue: &'a Queue, renewal: &Renewal) -> Option<&'a Entry> {
     let mut holders = queue.entries.iter().take(queue.holders()).enumerate();
     let (at, entry) = holders.find(|(_, entry)| entry.is_of(&renewal.owner))?;
-    (!entry.form()?.kept && queue.phase(at).token == renewal.token).then_some(entry)
+    (!entry.value()?.kept && queue.phase(at).token == renewal.token).then_some(entry)
 }

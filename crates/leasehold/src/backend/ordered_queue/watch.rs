@@ -29,11 +29,11 @@ impl Drop for Watch {
 impl<S: QueueStore> Task<S> {
     /// Reports, after `pause` at the earliest, that `blocker` may have changed.
     pub(super) fn watch_blocker(&self, blocker: Blocker, pause: Duration) -> Watch {
-        let (line, name) = (Arc::clone(&self.line), self.name.clone());
+        let (ordered, name) = (Arc::clone(&self.ordered), self.name.clone());
         let local = match &blocker.entries[..] {
             [entry] => entry
-                .form()
-                .and_then(|it| line.registry.find(&name, &it.owner)),
+                .value()
+                .and_then(|it| ordered.registry.find(&name, &it.owner)),
             _ => None,
         };
         // A task of this client reports when it gives its entry up, but not when it rewrites it.
@@ -43,10 +43,16 @@ impl<S: QueueStore> Task<S> {
         };
         let given_up = local.map(Handle::given_up);
         self.watch(async move {
-            line.clock.sleep_until(line.clock.now().after(pause)).await;
+            ordered
+                .clock
+                .sleep_until(ordered.clock.now().after(pause))
+                .await;
             let changed = async {
-                line.clock.sleep_until(line.clock.now().after(delay)).await;
-                line.steps.watch(&name, &blocker).await;
+                ordered
+                    .clock
+                    .sleep_until(ordered.clock.now().after(delay))
+                    .await;
+                ordered.store.watch(&name, &blocker).await;
             };
             match given_up {
                 Some(given_up) => tokio::select! { biased;
@@ -61,21 +67,21 @@ impl<S: QueueStore> Task<S> {
 
     /// Reports the deletion of a holder's entry. A new version is no loss.
     pub(super) fn watch_own(&self, mut entry: Entry) -> Watch {
-        let (line, name) = (Arc::clone(&self.line), self.name.clone());
-        let mut resume = line.clock.now().after(SETTLED);
+        let (ordered, name) = (Arc::clone(&self.ordered), self.name.clone());
+        let mut resume = ordered.clock.now().after(SETTLED);
         self.watch(async move {
             loop {
-                line.clock.sleep_until(resume).await;
-                line.steps.watch(&name, &Blocker::one(&entry)).await;
-                let current = match line.steps.check(slice::from_ref(&entry)).await {
+                ordered.clock.sleep_until(resume).await;
+                ordered.store.watch(&name, &Blocker::one(&entry)).await;
+                let current = match ordered.store.check(slice::from_ref(&entry)).await {
                     Ok(same) if same == [true] => continue,
-                    Ok(_) => line.reread(&name, &entry).await,
+                    Ok(_) => ordered.reread(&name, &entry).await,
                     Err(failure) => Err(failure),
                 };
                 match current {
-                    Ok(Some(current)) if current.form().is_some() => entry = current,
+                    Ok(Some(current)) if current.value().is_some() => entry = current,
                     Ok(None) => return Message::Deleted(entry.created),
-                    Ok(Some(_)) | Err(_) => resume = line.clock.now().after(RETRY),
+                    Ok(Some(_)) | Err(_) => resume = ordered.clock.now().after(RETRY),
                 }
             }
         })
@@ -83,7 +89,10 @@ impl<S: QueueStore> Task<S> {
 
     fn watch(&self, hint: impl Future<Output = Message<S>> + Send + 'static) -> Watch {
         let (handle, hint) = (Arc::clone(&self.handle), Box::pin(hint));
-        let task = spawn_on(&self.line.runtime, async move { handle.send(hint.await) });
+        let task = spawn_on(
+            &self.ordered.runtime,
+            async move { handle.send(hint.await) },
+        );
         Watch(task.abort_handle())
     }
 }

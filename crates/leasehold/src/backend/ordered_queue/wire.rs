@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 /// What one that holds or waits has written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct EntryValue {
     pub owner: Owner,
     pub mode: Mode,
     /// What it asks for, so that others know how soon something can change.
@@ -24,7 +24,7 @@ pub struct Form {
     pub note: Option<String>,
 }
 
-impl Form {
+impl EntryValue {
     pub const fn new(owner: Owner, mode: Mode, ttl: Ttl) -> Self {
         Self {
             owner,
@@ -77,28 +77,30 @@ impl Form {
         let owner = Owner::parse(&text[..=end]).ok()?;
         let mut fields = text[end + 1..].split(';');
         let mode = read_mode(fields.next()?)?;
-        let mut form = Self::new(owner, mode, Ttl::DEFAULT);
+        let mut entry_value = Self::new(owner, mode, Ttl::DEFAULT);
         for field in fields {
             let (key, value) = field.split_once('=').unwrap_or((field, ""));
             match key {
-                "ttl" => form.ttl = Ttl::from_millis(value.parse().ok()?).ok()?,
-                "session" => form.session = Some(Ttl::from_millis(value.parse().ok()?).ok()?),
-                "since" => form.since = Some(value.parse().ok()?),
-                "phase" => form.phase = Some(FencingToken::new(value.parse().ok()?).ok()?),
-                "kept" => form.kept = true,
+                "ttl" => entry_value.ttl = Ttl::from_millis(value.parse().ok()?).ok()?,
+                "session" => {
+                    entry_value.session = Some(Ttl::from_millis(value.parse().ok()?).ok()?)
+                }
+                "since" => entry_value.since = Some(value.parse().ok()?),
+                "phase" => entry_value.phase = Some(FencingToken::new(value.parse().ok()?).ok()?),
+                "kept" => entry_value.kept = true,
                 "until" => {
                     let (until, term) = value.split_once('@')?;
-                    form.until = Some((until.parse().ok()?, term.parse().ok()?));
+                    entry_value.until = Some((until.parse().ok()?, term.parse().ok()?));
                 }
                 "note" => {
                     let note = percent_decode_str(value).decode_utf8().ok()?;
-                    form.note = Some(note.into_owned());
+                    entry_value.note = Some(note.into_owned());
                 }
                 // Of a later version.
                 _ => {}
             }
         }
-        Some(form)
+        Some(entry_value)
     }
 }
 
@@ -120,10 +122,10 @@ mod tests {
 
     use super::*;
 
-    fn form(mode: Mode) -> Form {
+    fn entry_value(mode: Mode) -> EntryValue {
         let label = Label::new("a;b").unwrap();
         let owner = Owner::new(7, &ClientId::new(9), "host", 3, &label);
-        Form::new(owner, mode, Ttl::DEFAULT)
+        EntryValue::new(owner, mode, Ttl::DEFAULT)
     }
 
     proptest! {
@@ -134,15 +136,15 @@ mod tests {
             phase in proptest::option::of(1_u64..1000),
         ) {
             for mode in [Mode::Exclusive, Mode::Read, Mode::permits(4, weight.min(4)).unwrap()] {
-                let form = Form {
+                let entry_value = EntryValue {
                     since,
                     kept,
                     until,
                     note: note.clone(),
                     phase: phase.map(|it| FencingToken::new(it).unwrap()),
-                    ..form(mode)
+                    ..entry_value(mode)
                 };
-                prop_assert_eq!(Form::read(&form.write()), Some(form));
+                prop_assert_eq!(EntryValue::read(&entry_value.write()), Some(entry_value));
             }
         }
     }
@@ -150,21 +152,21 @@ mod tests {
     #[test]
     fn any_value_is_ours_or_foreign() {
         leasehold_fuzz::check!().for_each(|value: &[u8]| {
-            if let Some(form) = Form::read(value) {
-                assert_eq!(Form::read(&form.write()), Some(form));
+            if let Some(entry_value) = EntryValue::read(value) {
+                assert_eq!(EntryValue::read(&entry_value.write()), Some(entry_value));
             }
         });
     }
 
     #[test]
     fn b18_values_of_others_are_foreign() {
-        let owner = form(Mode::Read).owner;
+        let owner = entry_value(Mode::Read).owner;
         let cut = format!("{owner}");
         let odd = format!("{owner}p5/4;ttl=1000");
         for value in ["", "x", ";;;;x", &cut, &odd, "proposal;of;etcdctl;elect;x"] {
-            assert_eq!(Form::read(value.as_bytes()), None, "{value}");
+            assert_eq!(EntryValue::read(value.as_bytes()), None, "{value}");
         }
         let later = format!("{owner}r;ttl=1000;colour=blue");
-        assert!(Form::read(later.as_bytes()).is_some());
+        assert!(EntryValue::read(later.as_bytes()).is_some());
     }
 }

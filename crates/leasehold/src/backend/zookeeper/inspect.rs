@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::Name;
 
-use super::{keys, read, steps::Nodes, transport::Transport};
+use super::{keys, queue_store::Nodes, read, transport::Transport};
 use crate::backend::{
     Cursor, Failure,
     ordered_queue::{Queue, QueueStore as _},

@@ -29,8 +29,8 @@ pub use self::config::Config;
 pub(crate) use self::keys::Tree;
 use self::{
     failure::from_error,
+    queue_store::Nodes,
     session::{Change, Sessions},
-    steps::Nodes,
 };
 use super::{
     Activity, Backend, Capabilities, Event, Failure, Finding,
@@ -43,9 +43,9 @@ mod failure;
 mod health;
 mod inspect;
 mod keys;
+mod queue_store;
 mod read;
 mod session;
-mod steps;
 #[doc(hidden)] // public only for the simulated ZooKeeper of this project's tests
 pub mod transport;
 
@@ -55,7 +55,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Locks as ephemeral nodes of a ZooKeeper.
 pub struct ZooKeeper {
-    line: Arc<OrderedQueue<Nodes<Sessions>>>,
+    ordered: Arc<OrderedQueue<Nodes<Sessions>>>,
     /// Ends the tasks, and with them the session.
     _stop: DropGuard,
 }
@@ -82,8 +82,8 @@ impl ZooKeeper {
         config.check()?;
         config.tree()?;
         let sessions = Arc::new(Sessions::open(config.clone()).await?);
-        let line = transport::start(Arc::clone(&sessions), &config, config.clock.clone())?;
-        let (listeners, stop) = (Arc::clone(&line.listeners), line.stop.clone());
+        let ordered = transport::start(Arc::clone(&sessions), &config, config.clock.clone())?;
+        let (listeners, stop) = (Arc::clone(&ordered.listeners), ordered.stop.clone());
         spawn(async move {
             let tell = |change| match change {
                 Change::Over => listeners.tell(Event::SessionLost),
@@ -95,8 +95,8 @@ impl ZooKeeper {
             }
         });
         Ok(Self {
-            _stop: line.stop.clone().drop_guard(),
-            line,
+            _stop: ordered.stop.clone().drop_guard(),
+            ordered,
         })
     }
 }
@@ -104,7 +104,7 @@ impl ZooKeeper {
 impl fmt::Debug for ZooKeeper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ZooKeeper")
-            .field("config", self.line.steps.sessions.config())
+            .field("config", self.ordered.store.sessions.config())
             .finish_non_exhaustive()
     }
 }
@@ -132,21 +132,21 @@ impl Backend for ZooKeeper {
     ordered_queue::delegate!();
 
     async fn ping(&self) -> Result<(), Failure> {
-        let nodes = &self.line.steps;
+        let nodes = &self.ordered.store;
         let session = nodes.sessions.current().await?;
         let answer = session.client.check_stat(nodes.tree.root()).await;
         answer.map(drop).map_err(from_error)
     }
 
     fn activities(&self) -> &[Activity] {
-        std::slice::from_ref(&self.line.steps.sessions.config().activity)
+        std::slice::from_ref(&self.ordered.store.sessions.config().activity)
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::examine(&self.line.steps.sessions).await
+        health::examine(&self.ordered.store.sessions).await
     }
 
     fn session_timeout(&self) -> Option<Duration> {
-        self.line.steps.sessions.timeout()
+        self.ordered.store.sessions.timeout()
     }
 }

@@ -11,7 +11,7 @@ use super::{
 use crate::backend::{
     Failure,
     common::text::one_line,
-    ordered_queue::{Entry, Form, Queue, Who, unique},
+    ordered_queue::{Entry, EntryValue, Queue, Who, unique},
 };
 
 /// How many nodes one request reads: its answer stays far below what servers and clients take.
@@ -28,42 +28,42 @@ const ENOUGH: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) stat: Stat,
-    form: Option<Form>,
+    value: Option<EntryValue>,
     note: Option<String>,
 }
 
 impl Seen {
     pub(super) fn new(data: &[u8], stat: Stat) -> Self {
-        let form = Form::read(data);
+        let value = EntryValue::read(data);
         let text = one_line(&String::from_utf8_lossy(data)).trim().to_owned();
-        let note = Some(text).filter(|text| form.is_none() && !text.is_empty());
-        Self { stat, form, note }
+        let note = Some(text).filter(|text| value.is_none() && !text.is_empty());
+        Self { stat, value, note }
     }
 
     /// Whether nothing was written since `entry` was read. One that was not, because it only
     /// waited, had written nothing: a writer that became a reader has, and a permit that came in.
     pub(super) fn is_as_in(&self, entry: &Entry) -> bool {
         match entry.who {
-            Who::Unread => self.form.as_ref().is_none_or(|form| {
-                form.phase.is_none() && (form.mode != Mode::Read || entry.mode == Mode::Read)
+            Who::Unread => self.value.as_ref().is_none_or(|value| {
+                value.phase.is_none() && (value.mode != Mode::Read || entry.mode == Mode::Read)
             }),
             _ => i64::from(self.stat.version) == entry.version && self.stat.czxid == entry.created,
         }
     }
 
     pub(super) fn put_into(self, entry: &mut Entry) {
-        let Self { stat, form, note } = self;
+        let Self { stat, value, note } = self;
         entry.created = stat.czxid;
         entry.version = i64::from(stat.version);
         entry.session = stat.ephemeral_owner;
-        entry.left = form.as_ref().and_then(|form| Some(form.session?.get()));
-        entry.who = match form {
-            Some(form) => {
+        entry.left = value.as_ref().and_then(|value| Some(value.session?.get()));
+        entry.who = match value {
+            Some(value) => {
                 // Other programs go by the name, and wait for a writer that became a reader.
-                if form.mode == Mode::Read {
+                if value.mode == Mode::Read {
                     entry.mode = Mode::Read;
                 }
-                Who::Ours(form)
+                Who::Ours(value)
             }
             None => {
                 let shown = entry.key.rsplit('/').next().unwrap_or_default().to_owned();
@@ -74,16 +74,16 @@ impl Seen {
 }
 
 /// An entry that was created just now.
-pub(super) fn own(path: String, form: Form, stat: &Stat) -> Entry {
+pub(super) fn own(path: String, value: EntryValue, stat: &Stat) -> Entry {
     Entry {
         key: path,
-        unique: Some(unique(&form.owner).into()),
-        mode: form.mode,
+        unique: Some(unique(&value.owner).into()),
+        mode: value.mode,
         created: stat.czxid,
         version: i64::from(stat.version),
         session: stat.ephemeral_owner,
         left: None,
-        who: Who::Ours(form),
+        who: Who::Ours(value),
     }
 }
 
@@ -168,7 +168,7 @@ impl Draft {
         let modes: Vec<Mode> = self.entries.iter().map(|entry| entry.mode).collect();
         let holders = ordered_queue::holders(&modes);
         let mut paths = unread(&self.entries[..holders]);
-        let phase = |entry: &Entry| entry.form().is_some_and(|form| form.phase.is_some());
+        let phase = |entry: &Entry| entry.value().is_some_and(|value| value.phase.is_some());
         // A waiter watches the last holder, and could not tell from an unread node what is new.
         let last = unread(&self.entries[holders.saturating_sub(1)..holders]);
         if holders - paths.len() >= ENOUGH && self.entries.iter().any(phase) {

@@ -9,7 +9,7 @@ use zookeeper_client::{Error, MultiReadResult, MultiWriteResult, Stat};
 use super::Config;
 pub use super::{
     keys::{Tree, decode},
-    steps::Nodes,
+    queue_store::Nodes,
 };
 use crate::{
     backend::{

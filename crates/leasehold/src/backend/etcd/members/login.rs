@@ -69,17 +69,17 @@ impl Logins {
 
     /// The token that requests carry now, if any.
     pub(in crate::backend::etcd) fn current(&self) -> Option<AuthToken> {
-        lock(&self.router.ticket).clone()
+        lock(&self.router.auth_token).clone()
     }
 
     /// Makes the next request log in, unless a newer token has replaced the `refused` one.
     pub(in crate::backend::etcd) fn discard(&self, refused: Option<&AuthToken>) {
-        lock(&self.router.ticket).take_if(|it| Some(&*it) == refused);
+        lock(&self.router.auth_token).take_if(|it| Some(&*it) == refused);
     }
 
     /// The token for a request, or `None` without a user. If there is no token, it joins the running
     /// login or starts one, whose repeats count as lost after `limit`.
-    pub(super) async fn ticket(&self, limit: Duration) -> Result<Option<AuthToken>, Failure> {
+    pub(super) async fn auth_token(&self, limit: Duration) -> Result<Option<AuthToken>, Failure> {
         let Some(user) = &self.router.config.username else {
             return Ok(None);
         };
@@ -87,8 +87,8 @@ impl Logins {
             let mut last = lock(&self.last);
             // First, because a login stores its token before it ends.
             let running = last.clone().filter(is_pending);
-            if let Some(ticket) = self.current() {
-                return Ok(Some(ticket));
+            if let Some(auth_token) = self.current() {
+                return Ok(Some(auth_token));
             }
             running.unwrap_or_else(|| last.insert(self.start(user, limit)).clone())
         };
@@ -109,9 +109,9 @@ impl Logins {
         let task = async move {
             tokio::select! { biased;
                 () = sender.closed() => {}
-                ticket = login.run() => {
-                    *lock(&login.router.ticket) = ticket.as_ref().ok().cloned();
-                    sender.send_replace(Some(ticket));
+                auth_token = login.run() => {
+                    *lock(&login.router.auth_token) = auth_token.as_ref().ok().cloned();
+                    sender.send_replace(Some(auth_token));
                 }
             }
         };
@@ -143,11 +143,11 @@ impl Login {
             }
         }
         let password = fetch_password(&self.router, &self.last_password).await?;
-        let ticket = match refused {
+        let auth_token = match refused {
             Some((last, failure)) if last == password => Err(failure),
             _ => self.attempt(&password).await,
         };
-        ticket.map_err(|it| self.router.config.activity.excuse(&password, it))
+        auth_token.map_err(|it| self.router.config.activity.excuse(&password, it))
     }
 
     /// Logs in, unless logins are backing off. All members have the same users.
@@ -155,15 +155,15 @@ impl Login {
         let current = async { Some(password.into()) };
         let activity = &self.router.config.activity;
         let attempt = activity.admit_login("etcd", current).await?;
-        let ticket = self.hedged(password, attempt.is_retry()).await;
+        let auth_token = self.hedged(password, attempt.is_retry()).await;
         // A member that fails its TLS handshake says nothing about the others.
-        if !ticket
+        if !auth_token
             .as_ref()
             .is_err_and(|it| tls::refusal_in(it.message()).is_some())
         {
-            attempt.finish(password, ticket.as_ref().err());
+            attempt.finish(password, auth_token.as_ref().err());
         }
-        ticket
+        auth_token
     }
 
     /// Repeats an overdue request, because etcd drops it silently when its leader changes. The
@@ -205,7 +205,7 @@ impl Login {
         let outcome: Outcome<LoginResponse> =
             (self.router.unary(rpc::AUTHENTICATE, request, limit, drop)).await;
         let answer = match outcome.map_err(|_| timed_out())? {
-            Ok((answer, _)) => answer.ticket,
+            Ok((answer, _)) => answer.auth_token,
             // The store has no users: all may do everything.
             Err(status) if status.message().contains("authentication is not enabled") => {
                 String::new()
@@ -213,11 +213,11 @@ impl Login {
             // Whatever became of it, the request proper was not sent.
             Err(status) => return Err(failure::from_status(&status).0.unsent()),
         };
-        let mut ticket: AuthToken = answer
+        let mut auth_token: AuthToken = answer
             .parse()
             .map_err(|_| failure::garbage("a malformed auth token"))?;
-        ticket.set_sensitive(true);
-        Ok(ticket)
+        auth_token.set_sensitive(true);
+        Ok(auth_token)
     }
 }
 

@@ -156,8 +156,8 @@ impl Router {
 
     /// Succeeds if a member with a leader responds, even with a denial.
     async fn read(&self, connection: &Connection) -> Result<(), Status> {
-        let ticket = lock(&self.ticket).clone();
-        let request = with_headers(empty_read(&self.config.prefix), ticket);
+        let auth_token = lock(&self.auth_token).clone();
+        let request = with_headers(empty_read(&self.config.prefix), auth_token);
         let mut grpc = Grpc::new(connection.channel.clone());
         let ready = grpc.ready().await;
         ready.map_err(|error| Status::from_error(error.into()))?;

@@ -50,7 +50,7 @@ pub(super) struct Router {
     /// When probes have replaced connections that still delivered replies.
     pub(super) left_busy_at: Mutex<Vec<Instant>>,
     /// The token of the last login, until a member refuses it.
-    pub(super) ticket: Mutex<Option<AuthToken>>,
+    pub(super) auth_token: Mutex<Option<AuthToken>>,
 }
 
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ impl Router {
             moved: watch::Sender::new(0),
             latency: Latency::default(),
             left_busy_at: Mutex::default(),
-            ticket: Mutex::new(None),
+            auth_token: Mutex::new(None),
         })
     }
 
@@ -198,13 +198,13 @@ impl Router {
 }
 
 /// A member without a leader must say so rather than wait.
-pub(super) fn with_headers<T>(body: T, ticket: Option<AuthToken>) -> Request<T> {
+pub(super) fn with_headers<T>(body: T, auth_token: Option<AuthToken>) -> Request<T> {
     let mut request = Request::new(body);
     let headers = request.metadata_mut();
     headers.insert("hasleader", MetadataValue::from_static("true"));
     // Before 3.5.10, etcd rejects an empty token even with authentication disabled.
-    if let Some(ticket) = ticket.filter(|it| !it.is_empty()) {
-        headers.insert("token", ticket);
+    if let Some(auth_token) = auth_token.filter(|it| !it.is_empty()) {
+        headers.insert("token", auth_token);
     }
     request
 }

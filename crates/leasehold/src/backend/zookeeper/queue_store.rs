@@ -16,8 +16,8 @@ use crate::{
     backend::{
         Cursor, Failure,
         ordered_queue::{
-            Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Session as _, Who,
-            unique,
+            Blocker, Entered, Entry, EntryValue, New, On, Queue, QueueStore, Removed, Session as _,
+            Who, unique,
         },
     },
     clock::Clock,
@@ -174,20 +174,20 @@ impl<T: Transport> QueueStore for Nodes<T> {
     async fn write(
         &self,
         entry: &Entry,
-        form: &Form,
+        value: &EntryValue,
         session: Option<&T::Session>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         self.authorized(|| async move {
             let session = session.ok_or_else(|| protocol("a node of another session"))?;
             // A server may lag: what it said is checked where writes are put in order.
-            let (check, data) = (source.map(versioned), form.write());
+            let (check, data) = (source.map(versioned), value.write());
             match session.set(versioned(entry), &data, check).await {
                 Ok(mut results) => match results.pop() {
                     Some(MultiWriteResult::SetData { stat }) => Ok(Some(Entry {
-                        mode: form.mode,
+                        mode: value.mode,
                         version: i64::from(stat.version),
-                        who: Who::Ours(form.clone()),
+                        who: Who::Ours(value.clone()),
                         ..entry.clone()
                     })),
                     _ => Err(protocol("unexpected response to setData")),
@@ -324,7 +324,7 @@ impl<T: Transport> Nodes<T> {
         let parent = self.tree.node(new.name.as_str());
         // Another server may have taken the request than answers now.
         let children = read::children_now(session, &parent).await?;
-        let owner = &new.form.owner;
+        let owner = &new.value.owner;
         let candidates = children.iter().filter(|it| it.contains(unique(owner)));
         let candidates = Vec::from_iter(candidates.cloned());
         let candidates = read::queue(session, &parent, candidates, None, true).await?;
@@ -346,15 +346,15 @@ impl<T: Transport> Nodes<T> {
         let session = &new.session;
         let parent = self.tree.node(new.name.as_str());
         let stem = self.stem(&parent, new);
-        let form = signed(new);
-        let data = form.write();
+        let value = signed(new);
+        let data = value.write();
         for attempt in 0..TRIES {
             let containers = (attempt > 0).then(|| session.create_containers(&parent));
             let create = session.create(&stem, &data);
             let list = (!matches!(on, On::Tail)).then(|| session.list(&parent));
             match create.await {
                 Ok((path, stat)) => {
-                    let entry = read::own(path, form, &stat);
+                    let entry = read::own(path, value, &stat);
                     let Some(list) = list else {
                         return Ok((entry, Vec::new()));
                     };
@@ -425,16 +425,16 @@ impl<T: Transport> Nodes<T> {
     }
 
     fn stem(&self, parent: &str, new: &New<T::Session>) -> String {
-        let node = stem(&new.form.owner, new.form.mode, self.layout);
+        let node = stem(&new.value.owner, new.value.mode, self.layout);
         format!("{parent}/{node}")
     }
 }
 
 /// The node's data, which tells readers how long it stays if its process dies, whatever its TTL.
-fn signed(new: &New<impl Requests>) -> Form {
-    Form {
+fn signed(new: &New<impl Requests>) -> EntryValue {
+    EntryValue {
         session: Some(new.session.timeout()),
-        ..new.form.clone()
+        ..new.value.clone()
     }
 }
 

@@ -10,19 +10,21 @@ use super::{
     keys::{Prefix, Span},
     leases::{EntryLeases, Leases},
     read,
-    retry::{Reply, Trouble},
+    retry::{CallError, Reply},
     store::{
         created_at, delete, first, get, nothing_before, put, range_of, revision, single, unchanged,
         whole,
     },
     transport::Transport,
-    watch::{News, Watcher},
+    watch::{WatchEvent, Watcher},
     wire::{RangeResponse, TxnRequest},
 };
 use crate::{
     backend::{
         Cursor, Failure,
-        ordered_queue::{Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Who},
+        ordered_queue::{
+            Blocker, Entered, Entry, EntryValue, New, On, Queue, QueueStore, Removed, Who,
+        },
     },
     clock::Clock,
 };
@@ -60,7 +62,7 @@ impl<T: Transport> QueueStore for Keys<T> {
 
     async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<EntryLeases, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.hook(&**store, clock, ttl, waiting).await
+        self.leases.obtain(&**store, clock, ttl, waiting).await
     }
 
     async fn session_for_acquire(
@@ -73,8 +75,8 @@ impl<T: Transport> QueueStore for Keys<T> {
         let give_up = async {
             clock.within(self.call_timeout, abandoned).await;
         };
-        let hook = (self.leases).hook_within_limit(store, clock, ttl, waiting, give_up);
-        hook.await
+        let pair = (self.leases).obtain_within_limit(store, clock, ttl, waiting, give_up);
+        pair.await
     }
 
     fn spare_session(&self, ttl: Ttl, span: Duration) -> Option<EntryLeases> {
@@ -117,7 +119,7 @@ impl<T: Transport> QueueStore for Keys<T> {
     async fn write(
         &self,
         entry: &Entry,
-        form: &Form,
+        value: &EntryValue,
         session: Option<&EntryLeases>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
@@ -125,11 +127,11 @@ impl<T: Transport> QueueStore for Keys<T> {
         let same = |entry: &Entry| unchanged(entry.key.as_bytes(), entry.version);
         let txn = TxnRequest {
             compare: [entry].into_iter().chain(source).map(same).collect(),
-            success: vec![put(entry.key.as_bytes(), form.write(), lease)],
+            success: vec![put(entry.key.as_bytes(), value.write(), lease)],
             failure: Vec::new(),
         };
         let answer = match self.store.txn(&txn).await {
-            Err(Trouble::LeaseGone) => {
+            Err(CallError::LeaseGone) => {
                 session.inspect(|it| it.lease().end());
                 return Ok(None);
             }
@@ -137,10 +139,10 @@ impl<T: Transport> QueueStore for Keys<T> {
         };
         let version = revision(answer.header.as_ref())?;
         Ok(answer.succeeded.then(|| Entry {
-            mode: form.mode,
+            mode: value.mode,
             version,
             session: lease,
-            who: Who::Ours(form.clone()),
+            who: Who::Ours(value.clone()),
             left: None,
             ..entry.clone()
         }))
@@ -150,7 +152,7 @@ impl<T: Transport> QueueStore for Keys<T> {
         &self,
         name: &Name,
         entry: &Entry,
-        form: &Form,
+        value: &EntryValue,
         session: &EntryLeases,
     ) -> Result<(Queue, bool), Failure> {
         let (key, span) = (entry.key.as_bytes(), self.prefix.queue(name.as_str()));
@@ -160,13 +162,13 @@ impl<T: Transport> QueueStore for Keys<T> {
                 nothing_before(&span, entry.created),
             ],
             success: vec![
-                put(key, form.write(), session.lease().id()),
+                put(key, value.write(), session.lease().id()),
                 get(single(key)),
             ],
             failure: vec![get(whole(span))],
         };
         let answer = match self.store.txn(&txn).await {
-            Err(Trouble::LeaseGone) => {
+            Err(CallError::LeaseGone) => {
                 session.lease().end();
                 return Ok((self.find(name, entry).await?, false));
             }
@@ -189,7 +191,7 @@ impl<T: Transport> QueueStore for Keys<T> {
         let (key, prefix) = (entry.key.as_bytes(), &self.prefix);
         let name = prefix.split(key).map_or("", |(name, _)| name);
         // Reading who is next pays only under contention: if this entry had to wait itself.
-        let waited = wants_head && entry.form().is_some_and(|form| form.since.is_none());
+        let waited = wants_head && entry.value().is_some_and(|value| value.since.is_none());
         let next = waited.then(|| get(first(prefix.queue(name), 1)));
         let compare = if if_unchanged {
             unchanged(key, entry.version)
@@ -212,7 +214,7 @@ impl<T: Transport> QueueStore for Keys<T> {
         if repeated && !value.succeeded && !if_unchanged {
             let unknown = || Failure::no_answer("the first try of a deletion had no reply");
             // A release is retried only within its TTL, and needs that retry if no reply comes.
-            let ttl = entry.form().map_or(Duration::ZERO, |it| it.ttl.get());
+            let ttl = entry.value().map_or(Duration::ZERO, |it| it.ttl.get());
             let limit = sent.after(ttl / 5 * 4) - self.clock.now();
             let reply = self
                 .clock
@@ -265,15 +267,15 @@ impl<T: Transport> QueueStore for Keys<T> {
             _ => self.prefix.queue(name.as_str()),
         };
         let puts = blocker.writes && blocker.entries.len() == 1;
-        let mut news = self.watcher.watch(span.clone(), puts);
+        let mut events = self.watcher.watch(span.clone(), puts);
         loop {
-            match news.next().await {
-                News::Began(now) if now > blocker.revision => {}
-                News::Began(_) => continue,
-                News::Changed => return,
-                News::Ended => {
+            match events.next().await {
+                WatchEvent::Began(now) if now > blocker.revision => {}
+                WatchEvent::Began(_) => continue,
+                WatchEvent::Changed => return,
+                WatchEvent::Ended => {
                     self.clock.sleep_until(self.clock.now().after(AGAIN)).await;
-                    news = self.watcher.watch(span.clone(), puts);
+                    events = self.watcher.watch(span.clone(), puts);
                 }
             }
             let there = self.check(&blocker.entries).await;
