@@ -60,13 +60,16 @@ impl Register {
             };
             client.late = client.late.take().filter(may_win);
             if !matches!(client.stage, Stage::Asking(_)) {
-                (client.news, client.full_grant) = (None, None);
+                (client.notification, client.full_grant) = (None, None);
             }
             if !matches!(client.stage, Stage::Asking(_) | Stage::Confirming(..)) {
                 client.hint = None;
             }
             let is_spent = client.calls == self.calls[at] && client.call.is_none();
-            if is_spent && client.news.is_none() && !matches!(client.stage, Stage::Holding(..)) {
+            if is_spent
+                && client.notification.is_none()
+                && !matches!(client.stage, Stage::Holding(..))
+            {
                 client.stage = Stage::Over;
                 client.name = NameState::default();
                 client.name.claim_deadline = deadline.filter(|_| client.late.is_some());
@@ -206,7 +209,7 @@ impl Register {
     pub(super) fn hear(&self, state: &mut State, at: usize) -> Option<()> {
         let now = self.clock(state, at);
         let client = &mut state.clients[at];
-        let (token, seq) = client.news.take()?;
+        let (token, seq) = client.notification.take()?;
         let Stage::Asking(acquisition) = &mut client.stage else {
             return None;
         };

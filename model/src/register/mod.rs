@@ -195,7 +195,7 @@ impl Model for Register {
             if client.late.is_some() {
                 steps.push(Step::WriteLate(at));
             }
-            if client.news.is_some() {
+            if client.notification.is_some() {
                 steps.push(Step::Hear(at));
             }
         }

@@ -100,7 +100,7 @@ pub struct Client {
     /// A write that it has given up, and that may still arrive.
     pub late: Option<Arc<Draft<u64>>>,
     /// What it was told and has not heard yet: a fencing token, and which attempt earned it.
-    pub news: Option<(FencingToken, u32)>,
+    pub notification: Option<(FencingToken, u32)>,
     /// The value that came with that.
     pub hint: Option<Arc<Known<u64>>>,
     /// What its own process has written for it.

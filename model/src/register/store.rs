@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    entry::News,
+    entry::NoticeKind,
     register::{Draft, Known, Moment, Value},
 };
 
@@ -55,10 +55,10 @@ impl Register {
         });
         for notice in &draft.notices {
             let is_it = |at: &usize| self.owner(state, *at) == notice.owner;
-            if let News::Granted { token, seq } = notice.news
+            if let NoticeKind::Granted { token, seq } = notice.kind
                 && let Some(at) = (0..CLIENTS).find(is_it)
             {
-                state.clients[at].news = Some((token, seq));
+                state.clients[at].notification = Some((token, seq));
                 if self.hand_off == HandOff::Hinted {
                     state.clients[at].hint = Some(Arc::new(self.read(state, at, false)));
                 }

@@ -16,7 +16,7 @@ struct Update {
     seen: Option<u64>,
     text: String,
     is_free: bool,
-    news: Vec<(ClientId, String)>,
+    notifications: Vec<(ClientId, String)>,
 }
 
 impl Update {
@@ -26,7 +26,7 @@ impl Update {
             seen: change.seen.copied(),
             text: change.text.to_owned(),
             is_free: change.is_free,
-            news: change.news.to_vec(),
+            notifications: change.notifications.to_vec(),
         }
     }
 }
@@ -185,7 +185,11 @@ impl Shelf {
             Some(self.put(&update.key, &update.text))
         };
         let is_grant = |message: &str| message.contains(" granted ");
-        let grants = update.news.iter().filter(|it| is_grant(&it.1)).count();
+        let grants = update
+            .notifications
+            .iter()
+            .filter(|it| is_grant(&it.1))
+            .count();
         let hinted = version.filter(|_| profile == Profile::Postgres && grants == 1);
         let hint = hinted.map(|version| {
             let found = Found {
@@ -196,8 +200,11 @@ impl Shelf {
             };
             (update.key.clone(), found)
         });
-        for news in &update.news {
-            self.tell(news, hint.as_ref().filter(|_| is_grant(&news.1)));
+        for notifications in &update.notifications {
+            self.tell(
+                notifications,
+                hint.as_ref().filter(|_| is_grant(&notifications.1)),
+            );
         }
         version
     }

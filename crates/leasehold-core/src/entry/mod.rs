@@ -30,7 +30,7 @@ use settle::{End, Terms};
 
 pub use member::Member;
 pub use queue::Waiter;
-pub use turn::{Crowd, News, Notice, Turn};
+pub use turn::{Crowd, Notice, NoticeKind, Turn};
 
 /// How many can wait for one name; more are told to ask again later.
 pub const QUEUE_LIMIT: usize = 100_000;
@@ -167,7 +167,7 @@ impl Entry {
     pub fn ask_to_release(&self, observed: &str, turn: &mut Turn<'_>) -> Option<&Member> {
         let mut members = self.members.iter().filter(|member| !member.kept);
         let holder = members.find(|member| member.owner.as_str() == observed)?;
-        turn.tell(&holder.owner, holder.session.as_ref(), News::Revoked);
+        turn.tell(&holder.owner, holder.session.as_ref(), NoticeKind::Revoked);
         Some(holder)
     }
 
@@ -180,7 +180,7 @@ impl Entry {
             .position(|member| member.owner.as_str() == observed)
             .map(|at| self.members.remove(at));
         if let Some(member) = victim.as_ref().filter(|member| !member.kept) {
-            turn.tell(&member.owner, member.session.as_ref(), News::Revoked);
+            turn.tell(&member.owner, member.session.as_ref(), NoticeKind::Revoked);
         }
         self.settle(expected, None, turn);
         victim.is_some()

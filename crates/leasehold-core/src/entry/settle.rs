@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::{Entry, Life, Member, News, Turn, member::end_of_hold};
+use super::{Entry, Life, Member, NoticeKind, Turn, member::end_of_hold};
 use crate::{FencingToken, Instant, Mode, Owner, Ttl, acquisition::handed_over};
 
 /// How many waiters one operation judges, granting or dropping them: what bounds its time.
@@ -64,7 +64,7 @@ impl Entry {
             && (end == End::Again
                 || end == End::Settled && self.next_change() < expected.min(first.alive_until))
         {
-            turn.tell(&first.owner, first.session.as_ref(), News::Again);
+            turn.tell(&first.owner, first.session.as_ref(), NoticeKind::Again);
         }
         end
     }
@@ -111,7 +111,7 @@ impl Entry {
             if !is_caller {
                 let seq = first.seq;
                 let session = first.session.as_ref();
-                turn.tell(&first.owner, session, News::Granted { token, seq });
+                turn.tell(&first.owner, session, NoticeKind::Granted { token, seq });
             }
         };
         self.queue.drain(..served);

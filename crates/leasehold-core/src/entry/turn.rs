@@ -22,11 +22,11 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    pub(super) fn tell(&mut self, owner: &Owner, session: Option<&Arc<str>>, news: News) {
+    pub(super) fn tell(&mut self, owner: &Owner, session: Option<&Arc<str>>, kind: NoticeKind) {
         self.notices.push(Notice {
             owner: owner.clone(),
             session: session.cloned(),
-            news,
+            kind,
         });
     }
 }
@@ -57,13 +57,13 @@ pub struct Notice {
     /// The session of the one to be told, where there is one.
     pub session: Option<Arc<str>>,
     /// What to tell.
-    pub news: News,
+    pub kind: NoticeKind,
 }
 
 /// What a [`Notice`] tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums)] // a store must pass on all of it
-pub enum News {
+pub enum NoticeKind {
     /// The waiter holds the lock; `seq` is the number of its last attempt.
     Granted {
         /// Its fencing token.

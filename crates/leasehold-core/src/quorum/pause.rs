@@ -62,7 +62,7 @@ pub fn after(loser: &Loser, dice: u64) -> Duration {
 /// The pause after news that the lock may be free: spread, so that not all ask at once, the
 /// longest waiting first.
 #[must_use]
-pub fn news(round_trip: Duration, age: Duration, dice: u64) -> Duration {
+pub fn after_notification(round_trip: Duration, age: Duration, dice: u64) -> Duration {
     scaled(round_trip * 4 / aged(age), dice)
 }
 
@@ -99,7 +99,10 @@ mod tests {
             assert!(old < after(&loser(defeat, rival, 0), u64::MAX));
             assert!(after(&loser(defeat, rival, 60_000), 0) <= old);
         }
-        assert!(news(TRIP, Duration::from_secs(9), u64::MAX) < news(TRIP, TRIP, u64::MAX));
+        assert!(
+            after_notification(TRIP, Duration::from_secs(9), u64::MAX)
+                < after_notification(TRIP, TRIP, u64::MAX)
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 use crate::{
     Attempt, Busy, Counter, Grant, Instant, Owner, Queued,
-    entry::{Entry, Member, News, Notice, Turn},
+    entry::{Entry, Member, Notice, NoticeKind, Turn},
 };
 
 mod age;
@@ -97,8 +97,8 @@ impl<V> Draft<V> {
     /// written, the grant counts from before the [`LocalClocks`] that it was made with.
     pub fn extend_hand_off(&mut self, owner: &Owner) -> Option<Grant> {
         let ttl = self.before.queue.iter().find(|it| it.owner == *owner)?.ttl;
-        let token = self.notices.iter().find_map(|it| match it.news {
-            News::Granted { token, .. } if it.owner == *owner => Some(token),
+        let token = self.notices.iter().find_map(|it| match it.kind {
+            NoticeKind::Granted { token, .. } if it.owner == *owner => Some(token),
             _ => None,
         })?;
         let is_it = |it: &&mut Member| it.owner == *owner && it.token == token && !it.kept;
@@ -215,7 +215,7 @@ impl<V: Clone + PartialEq> NameCache<V> {
         let mut answers: Vec<Answer> = commands.iter().map(run).collect();
         let notices = turn.notices;
         let pairs = commands.iter().zip(&answers);
-        let is_grant = |it: &&Notice| matches!(it.news, News::Granted { .. });
+        let is_grant = |it: &&Notice| matches!(it.kind, NoticeKind::Granted { .. });
         let promised: Vec<&Owner> = pairs
             .filter_map(|(it, answer)| it.promised(answer))
             .chain(notices.iter().filter(is_grant).map(|it| &it.owner))
@@ -224,7 +224,7 @@ impl<V: Clone + PartialEq> NameCache<V> {
         self.doubt = self.doubt.take().filter(|doubt| *doubt == version);
         // An empty value was made for a grant that did not come: it goes.
         let is_blank = version.is_some() && value == Value::default();
-        let is_news = !promised.is_empty() || !notices.is_empty();
+        let has_notices = !promised.is_empty() || !notices.is_empty();
         let is_same = before == entry || here.is_polled && is_much_like(&before, &entry, here.now);
         let mut next = value.next((&before, &entry), &promised, here.now, here.write);
         let is_witness = next.witness(&value, age.unwrap_or_default());
@@ -237,7 +237,7 @@ impl<V: Clone + PartialEq> NameCache<V> {
             entry,
             answers,
             notices,
-            matters: is_news || !is_same || is_blank || is_witness || self.doubt.is_some(),
+            matters: has_notices || !is_same || is_blank || is_witness || self.doubt.is_some(),
         }
     }
 

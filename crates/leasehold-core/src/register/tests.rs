@@ -5,7 +5,7 @@ use super::*;
 use crate::{
     Attempt, ClientId, Label, Mode, Name, Renewal, Renewed, Request, Ttl,
     acquisition::{handed_over, patience},
-    entry::News,
+    entry::NoticeKind,
 };
 
 const TTL: Duration = Duration::from_secs(30);
@@ -281,7 +281,7 @@ fn a_waiter_hears_which_of_its_attempts_was_written() {
     let release = [Command::Release(owner(1), None)];
     let released = cache.draft(read(&queued, seconds(0)), &release, at(HERE, 3));
     assert!(
-        matches!(released.notices[0].news, News::Granted { seq: 7, .. }),
+        matches!(released.notices[0].news, NoticeKind::Granted { seq: 7, .. }),
         "{:?}",
         released.notices
     );

@@ -32,7 +32,7 @@ pub trait Node: fmt::Debug + Send + Sync + 'static {
     }
 
     /// What it tells without being asked. Called once.
-    fn news(&self) -> mpsc::Receiver<News>;
+    fn events(&self) -> mpsc::Receiver<NodeEvent>;
 
     /// The session there is; while there is none, this waits for one more attempt to have one and
     /// then says why it failed.
@@ -222,7 +222,7 @@ pub enum Vote {
 /// What a node tells without being asked: hints, which may be late, repeated or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum News {
+pub enum NodeEvent {
     /// This owner gave the name up here.
     Free(Name, Owner),
     /// The owner was put out by force here.

@@ -205,7 +205,7 @@ async fn conflicting_batch(url: String) {
                 text: "partial",
                 is_free: false,
                 last_token: 1,
-                news: &[],
+                notifications: &[],
             });
             assert_eq!(table.write(&changes).await.unwrap(), Written::Changed);
             let other = table.read(&keys[1 - stale]).await.unwrap();

@@ -10,7 +10,8 @@ use leasehold::{
     backend::{
         Cursor, Failure, Name, Owner, Released, Renewal, Renewed, Request, Status,
         node::{
-            Greeting, Mark, Names, News, Node, Notify, QueueState, Queueing, Reply, Session, Vote,
+            Greeting, Mark, Names, Node, NodeEvent, Notify, QueueState, Queueing, Reply, Session,
+            Vote,
         },
         redlock::{Redlock, Settings},
     },
@@ -43,8 +44,8 @@ impl Node for OddNode {
         self.0.address()
     }
 
-    fn news(&self) -> mpsc::Receiver<News> {
-        self.0.news()
+    fn events(&self) -> mpsc::Receiver<NodeEvent> {
+        self.0.events()
     }
 
     fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {

@@ -6,7 +6,7 @@ use leasehold::{
     Client, ErrorKind,
     backend::{
         Failure,
-        node::{News, Node, Reply, Session},
+        node::{Node, NodeEvent, Reply, Session},
         redlock::{Redlock, Settings},
     },
 };
@@ -209,7 +209,7 @@ async fn a_panic_in_the_tasks_of_the_nodes_is_a_permanent_error() {
             "broken".into()
         }
 
-        fn news(&self) -> mpsc::Receiver<News> {
+        fn events(&self) -> mpsc::Receiver<NodeEvent> {
             mpsc::channel(1).1
         }
 

@@ -20,7 +20,7 @@ async fn swap(
         text,
         is_free: false,
         last_token: 0,
-        news: &[],
+        notifications: &[],
     };
     let opens = true;
     table

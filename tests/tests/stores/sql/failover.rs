@@ -29,21 +29,21 @@ async fn versions(table: &impl Register<Version = i64>) -> Vec<i64> {
 
 /// Updates and deletes, each with and without a notification, then updates two rows at once.
 async fn write(table: &impl Register<Version = i64>, seen: &[i64]) -> Vec<Written<i64>> {
-    let news = [(ClientId::new(1), "message".to_owned())];
-    let change = |at: usize, is_free, news| Change {
+    let notifications = [(ClientId::new(1), "message".to_owned())];
+    let change = |at: usize, is_free, notifications| Change {
         key: KEYS[at],
         seen: Some(&seen[at]),
         text: "entry",
         is_free,
         last_token: 1,
-        news,
+        notifications,
     };
     let mut outcomes = Vec::new();
     for changes in [
         vec![change(0, false, &[])],
         vec![change(1, true, &[])],
-        vec![change(2, false, &news)],
-        vec![change(3, true, &news)],
+        vec![change(2, false, &notifications)],
+        vec![change(3, true, &notifications)],
         vec![change(4, false, &[]), change(5, false, &[])],
     ] {
         outcomes.push(table.write(&changes).await.unwrap());

@@ -172,8 +172,8 @@ impl World {
 
     /// Those whom the last operation told that they hold the lock, by number of attempt.
     pub(super) fn granted(&self) -> Vec<(Owner, u32)> {
-        let granted = self.notices.iter().filter_map(|notice| match notice.news {
-            News::Granted { seq, .. } => Some((notice.owner.clone(), seq)),
+        let granted = self.notices.iter().filter_map(|notice| match notice.kind {
+            NoticeKind::Granted { seq, .. } => Some((notice.owner.clone(), seq)),
             _ => None,
         });
         granted.collect()
@@ -181,7 +181,10 @@ impl World {
 
     /// Those whom the last operation told to ask again.
     pub(super) fn again(&self) -> Vec<Owner> {
-        let again = self.notices.iter().filter(|it| it.news == News::Again);
+        let again = self
+            .notices
+            .iter()
+            .filter(|it| it.kind == NoticeKind::Again);
         again.map(|it| it.owner.clone()).collect()
     }
 }

@@ -396,7 +396,7 @@ async fn an_unknown_outcome_stays_unknown_through_retries() {
             text: "held",
             is_free: false,
             last_token: 1,
-            news: &[],
+            notifications: &[],
         };
         let failure = objects.write(&[change]).await.unwrap_err();
         assert_eq!(failure.sent(), sent, "{statuses:?}");

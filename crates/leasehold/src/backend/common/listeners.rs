@@ -7,7 +7,7 @@ use std::{
 
 use leasehold_core::{
     ClientId, Name, Owner,
-    entry::{News, Notice},
+    entry::{Notice, NoticeKind},
 };
 use tokio::sync::mpsc;
 
@@ -85,14 +85,14 @@ impl Listeners {
 /// What an operation on the entry of `name` has to tell, as an event.
 pub(crate) fn event(name: Name, notice: Notice) -> Event {
     let owner = notice.owner;
-    match notice.news {
-        News::Granted { token, seq } => Event::Granted {
+    match notice.kind {
+        NoticeKind::Granted { token, seq } => Event::Granted {
             name,
             owner,
             token,
             seq,
         },
-        News::Again => Event::Again { owner },
-        News::Revoked => Event::Revoked { owner },
+        NoticeKind::Again => Event::Again { owner },
+        NoticeKind::Revoked => Event::Revoked { owner },
     }
 }

@@ -6,7 +6,7 @@
 //! leasehold1 revoked <owner>
 //! ```
 
-use leasehold_core::entry::{News, Notice};
+use leasehold_core::entry::{Notice, NoticeKind};
 
 use super::listeners::event;
 use crate::backend::{Event, FencingToken, Name, Owner};
@@ -18,20 +18,20 @@ const MAGIC: &str = "leasehold1";
 
 /// A notice about the entry that the database calls `key`.
 #[derive(Debug)]
-pub(crate) struct Letter {
+pub(crate) struct Notification {
     pub(crate) key: String,
     pub(crate) notice: Notice,
 }
 
-impl Letter {
+impl Notification {
     pub(crate) fn to_text(&self) -> String {
         let owner = &self.notice.owner;
-        match self.notice.news {
-            News::Granted { token, seq } => {
+        match self.notice.kind {
+            NoticeKind::Granted { token, seq } => {
                 format!("{MAGIC} granted {token} {seq} {owner} {}", self.key)
             }
-            News::Again => format!("{MAGIC} again {owner}"),
-            News::Revoked => format!("{MAGIC} revoked {owner}"),
+            NoticeKind::Again => format!("{MAGIC} again {owner}"),
+            NoticeKind::Revoked => format!("{MAGIC} revoked {owner}"),
         }
     }
 

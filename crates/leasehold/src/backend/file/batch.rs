@@ -13,7 +13,7 @@ use leasehold_core::{
 use rusqlite::{Transaction, params};
 
 use super::{
-    super::{Attempt, ClientId, Failure, Grant, Owner, Request, Sent, common::wire::Letter},
+    super::{Attempt, ClientId, Failure, Grant, Owner, Request, Sent, common::wire::Notification},
     failure,
     session::Sessions,
     table,
@@ -36,7 +36,7 @@ pub(super) struct Batch<'a> {
     /// What was read, and what has become of it. Read once and written once, however many calls
     /// are about it: a long queue is too much to read for each.
     entries: HashMap<String, Loaded>,
-    letters: Vec<Letter>,
+    notifications: Vec<Notification>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl<'a> Batch<'a> {
             stored,
             counter: Counter::new(stored),
             entries: HashMap::new(),
-            letters: Vec::new(),
+            notifications: Vec::new(),
         })
     }
 
@@ -116,11 +116,11 @@ impl<'a> Batch<'a> {
             notices: Vec::new(),
         };
         let answer = change(after, &mut turn);
-        let letters = turn.notices.into_iter().map(|notice| Letter {
+        let notifications = turn.notices.into_iter().map(|notice| Notification {
             key: key.into(),
             notice,
         });
-        self.letters.extend(letters);
+        self.notifications.extend(notifications);
         Ok(answer)
     }
 
@@ -170,7 +170,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Makes it last. The letters are to be sent afterwards, when the gate is open.
-    pub(super) fn commit(self) -> Result<Vec<Letter>, Failure> {
+    pub(super) fn commit(self) -> Result<Vec<Notification>, Failure> {
         let path = self.path;
         let explain = |error| failure::sql(path, error);
         for (key, Loaded { before, after }) in &self.entries {
@@ -190,6 +190,6 @@ impl<'a> Batch<'a> {
             );
             Failure::no_answer(message).with_source(error)
         })?;
-        Ok(self.letters)
+        Ok(self.notifications)
     }
 }

@@ -19,7 +19,7 @@ use super::{
         ClientId, Event, Events, Failure, Owner,
         common::{
             listeners::Listeners,
-            wire::{self, Letter},
+            wire::{self, Notification},
         },
     },
     config::Config,
@@ -93,14 +93,14 @@ impl Notifier {
     }
 
     /// Sends what is to be told. Never blocks: what does not get through is found by a re-check.
-    pub(super) fn send(&self, letters: Vec<Letter>) {
-        for letter in letters {
-            match letter.notice.session.as_deref() {
+    pub(super) fn send(&self, notifications: Vec<Notification>) {
+        for notification in notifications {
+            match notification.notice.session.as_deref() {
                 Some(session) if session != &*self.session => {
-                    let send = |to| self.mouth.send_to(letter.to_text().as_bytes(), to);
+                    let send = |to| self.mouth.send_to(notification.to_text().as_bytes(), to);
                     let _ = with_address(&self.handle, &self.directory, session, send);
                 }
-                _ => self.deliver(letter.into_event(&self.prefix)),
+                _ => self.deliver(notification.into_event(&self.prefix)),
             }
         }
     }

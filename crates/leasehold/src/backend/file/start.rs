@@ -92,14 +92,14 @@ fn open(
     session::sweep(&place.sessions);
     let sessions = Sessions::new(&place.sessions);
     let own = Arc::clone(session.id());
-    let letters = Batch::begin(transaction, path, &config.clock, own, sessions, &boot)
+    let notifications = Batch::begin(transaction, path, &config.clock, own, sessions, &boot)
         .and_then(|mut batch| {
             batch.sweep()?;
             batch.commit()
         })
         .inspect_err(|_| notifier.close())?;
     drop(pass);
-    notifier.send(letters);
+    notifier.send(notifications);
     let worker = Worker {
         gate: gate.belongs_to_this_boot(),
         connection,

@@ -73,7 +73,8 @@ impl Worker {
                 // Those who wait for the lock come before those who gave it up.
                 (
                     replies,
-                    done.map(|letters| self.notifier.send(letters)).err(),
+                    done.map(|notifications| self.notifier.send(notifications))
+                        .err(),
                 )
             }
             Err(failure) => {

@@ -2,7 +2,7 @@
 //! costs more than the work; the store's thread when there is something to wait for, another
 //! process or the disk.
 //!
-//! There is one queue and one seat, so what one caller asks for happens in the order in which it
+//! There is one queue and one writer, so what one caller asks for happens in the order in which it
 //! was asked for. While somebody waits for the gate, calls gather, and then share a transaction.
 
 use std::{
@@ -25,12 +25,12 @@ const WEIGHT: usize = 64;
 /// Where one at a time writes.
 #[derive(Debug)]
 pub(super) struct WriteQueue {
-    seat: Mutex<Seat>,
+    writer: Mutex<Writer>,
     thread: Thread,
 }
 
 #[derive(Debug)]
-struct Seat {
+struct Writer {
     worker: Worker,
     calls: mpsc::Receiver<Call>,
 }
@@ -39,16 +39,16 @@ impl WriteQueue {
     /// For the thread that calls this, and then [`WriteQueue::keep`].
     pub(super) fn new(worker: Worker, calls: mpsc::Receiver<Call>) -> Self {
         Self {
-            seat: Mutex::new(Seat { worker, calls }),
+            writer: Mutex::new(Writer { worker, calls }),
             thread: thread::current(),
         }
     }
 
     /// Sees to it that what is in the queue gets done: here and now, or soon by the thread.
     pub(super) fn attend(&self) {
-        let is_done = match self.seat.try_lock() {
-            Ok(mut seat) => seat.serve_at_once(),
-            Err(TryLockError::Poisoned(seat)) => seat.into_inner().serve_at_once(),
+        let is_done = match self.writer.try_lock() {
+            Ok(mut writer) => writer.serve_at_once(),
+            Err(TryLockError::Poisoned(writer)) => writer.into_inner().serve_at_once(),
             Err(TryLockError::WouldBlock) => false,
         };
         if !is_done {
@@ -74,14 +74,14 @@ impl WriteQueue {
     }
 
     fn serve_all(&self) -> bool {
-        let mut seat = self.seat.lock().unwrap_or_else(PoisonError::into_inner);
-        seat.serve_all()
+        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        writer.serve_all()
     }
 }
 
-impl Seat {
+impl Writer {
     /// Serves what fits into one transaction, if that takes no waiting: `false` when something is
-    /// left to do. Nothing is forgotten meanwhile, for who finds the seat taken wakes the thread.
+    /// left to do. Nothing is forgotten meanwhile, for who finds the writer busy wakes the thread.
     fn serve_at_once(&mut self) -> bool {
         let Some(turn) = self.worker.turn_at_once() else {
             return false;

@@ -171,7 +171,10 @@ impl Watcher {
         self.version = lease.metadata("resourceVersion").into();
         // A Lease that loses the label is reported as deleted, with its old content.
         if event["type"] != "DELETED" {
-            lease.news().iter().for_each(|it| self.listener.hear(it));
+            lease
+                .notifications()
+                .iter()
+                .for_each(|it| self.listener.hear(it));
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use crate::backend::register::{Change, rollback::evict, wire};
 const ENTRY: &str = "leasehold/entry";
 const NAME: &str = "leasehold/name";
 const SPEC: &str = "leasehold/spec";
-const NEWS: &str = "leasehold/news";
+const NOTIFICATIONS: &str = "leasehold/news";
 
 /// The label by which watches select the writes that concern them: a client id, or [`EVERYONE`].
 pub(super) const NOTIFY: &str = "leasehold/notify";
@@ -208,7 +208,7 @@ impl Lease {
     /// The object that replaces this one, on condition of its `uid` and `resourceVersion`.
     pub(super) fn replacement(&self, change: &Change<'_, Self>, state: &State) -> Value {
         let mut next = Value::clone(&self.0);
-        let mut recipients: Vec<_> = change.news.iter().map(|it| it.0.clone()).collect();
+        let mut recipients: Vec<_> = change.notifications.iter().map(|it| it.0.clone()).collect();
         if state.entry.members.first().is_some_and(is_foreign) {
             // The label stays through the other program's writes, so its release is seen.
             recipients.extend(state.entry.queue.first().map(|it| it.owner.client()));
@@ -227,8 +227,8 @@ impl Lease {
             size += it.len() + 1;
             size <= MAX_ANNOTATIONS / 8
         };
-        let news: Vec<_> = change
-            .news
+        let notifications: Vec<_> = change
+            .notifications
             .iter()
             .map(|it| it.1.as_str())
             .take_while(fits)
@@ -240,7 +240,7 @@ impl Lease {
         for (key, text) in [
             (ENTRY, change.text),
             (SPEC, &fingerprint),
-            (NEWS, &news.join("\n")),
+            (NOTIFICATIONS, &notifications.join("\n")),
             (NAME, name.unwrap_or("")),
         ] {
             set(&mut metadata["annotations"], key, text);
@@ -290,16 +290,20 @@ impl Lease {
     }
 
     /// The notifications in this version.
-    pub(super) fn news(&self) -> Vec<String> {
-        let mut news: Vec<String> = self.annotation(NEWS).lines().map(Into::into).collect();
+    pub(super) fn notifications(&self) -> Vec<String> {
+        let mut notifications: Vec<String> = self
+            .annotation(NOTIFICATIONS)
+            .lines()
+            .map(Into::into)
+            .collect();
         let is_released = self.holder().is_empty() && !self.is_spec_ours();
         if is_released
             && let Some(state) = wire::parse(self.entry())
             && let Some(first) = state.entry.queue.first()
         {
-            news.push(format!("leasehold1 again {}", first.owner));
+            notifications.push(format!("leasehold1 again {}", first.owner));
         }
-        news
+        notifications
     }
 
     fn fingerprint(&self) -> String {

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use super::{
     config::Config,
     failure::{Class, Error, LOCK_WAIT_TIMEOUT, SEVERAL_ROWS, UNKNOWN_VARIABLE},
-    pool::{Lent, Pool},
+    pool::{Pool, PooledConnection},
     semi_sync,
     server::{Server, Variables},
     statement::{ResultSet, Row},
@@ -194,7 +194,11 @@ impl Link {
     }
 
     /// A poll returns its connection sooner than a login, which takes at least four round trips.
-    async fn take(&self, request: Request<'_>, skips_ping: bool) -> Result<Lent<'_>, Error> {
+    async fn take(
+        &self,
+        request: Request<'_>,
+        skips_ping: bool,
+    ) -> Result<PooledConnection<'_>, Error> {
         let may_wait = !matches!(request, Request::Poll(_)) && !Context::current().is_repeat;
         if may_wait && self.polling.available_permits() == 0 && self.is_busy() {
             let limit = (self.pool.latency.get() * 4).clamp(POLL_WAIT[0], POLL_WAIT[1]);
@@ -216,11 +220,11 @@ impl Link {
         let (mut has_moved, mut has_warned, mut was_denied) = (false, false, false);
         let mut skips_ping = matches!(request, Request::Open { .. });
         loop {
-            let mut lent = self.take(request, mem::take(&mut skips_ping)).await?;
-            let error = match self.send(&mut lent, request).await {
+            let mut pooled = self.take(request, mem::take(&mut skips_ping)).await?;
+            let error = match self.send(&mut pooled, request).await {
                 Ok(results) => {
-                    let server = Arc::clone(&lent.session.server);
-                    lent.put_back();
+                    let server = Arc::clone(&pooled.session.server);
+                    pooled.put_back();
                     return Ok(results.map(|results| (server, results)));
                 }
                 Err(error) => error,
@@ -236,14 +240,14 @@ impl Link {
                 }
                 continue;
             }
-            if let Some(used) = lent.idle_since.filter(|_| error.completed == 0) {
+            if let Some(used) = pooled.idle_since.filter(|_| error.completed == 0) {
                 self.pool.clear_until(used);
                 continue;
             }
             if error.class == Class::Refused && error.failure.kind() == ErrorKind::Denied {
-                let user = lent.session.user.clone();
+                let user = pooled.session.user.clone();
                 // This rolls back, so that no row stays locked while the source is called.
-                drop(lent);
+                drop(pooled);
                 if mem::replace(&mut was_denied, true) || !Box::pin(config.has_rotated(&user)).await
                 {
                     return Err(error);
@@ -254,7 +258,7 @@ impl Link {
             if error.class != Class::Conflict {
                 return Err(error);
             }
-            if !is_table_lock(lent, &error).await? {
+            if !is_table_lock(pooled, &error).await? {
                 return Err(error);
             }
             // The caller may have given up by the time this fails.
@@ -269,17 +273,17 @@ impl Link {
 
     async fn send(
         &self,
-        lent: &mut Lent<'_>,
+        pooled: &mut PooledConnection<'_>,
         request: Request<'_>,
     ) -> Result<Option<Vec<ResultSet>>, Error> {
-        let server = Arc::clone(&lent.session.server);
+        let server = Arc::clone(&pooled.session.server);
         let guard = &server.guard;
         let (writes, query) = match request {
             Request::Read(script)
             | Request::Poll(script)
             | Request::Execute(script)
             | Request::Open { script, .. } => {
-                let mut results = lent.run(format!("{guard}; {script}")).await?;
+                let mut results = pooled.run(format!("{guard}; {script}")).await?;
                 return Ok((results.len() > 1).then(|| results.split_off(1)));
             }
             Request::Commit(..)
@@ -291,7 +295,7 @@ impl Link {
         };
         let is_made = match &writes[..] {
             [] => false,
-            [write] => match self.conclude(lent, [guard, write], query).await? {
+            [write] => match self.conclude(pooled, [guard, write], query).await? {
                 (written, Some(read)) if written.affected == 0 => return Ok(Some(vec![read])),
                 (written, _) => written.affected > 0,
             },
@@ -299,14 +303,14 @@ impl Link {
                 let idle = (IDLE_TRANSACTION + self.pool.latency.get() * 2).as_secs();
                 let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
                 let script = format!("{guard}; {begin}; {}", writes.join("; "));
-                let results = lent.run(script).await?;
+                let results = pooled.run(script).await?;
                 let made = results.iter().skip(3).filter(|it| it.affected > 0);
                 let is_made = made.count() == writes.len();
                 if is_made {
-                    self.conclude(lent, [END, &server.ending("COMMIT")], None)
+                    self.conclude(pooled, [END, &server.ending("COMMIT")], None)
                         .await?;
                 } else {
-                    roll_back(lent).await?;
+                    roll_back(pooled).await?;
                 }
                 is_made
             }
@@ -318,11 +322,11 @@ impl Link {
     /// Returns the results of the last two.
     async fn conclude(
         &self,
-        lent: &mut Lent<'_>,
+        pooled: &mut PooledConnection<'_>,
         [first, commit]: [&str; 2],
         query: Option<&str>,
     ) -> Result<(ResultSet, Option<ResultSet>), Error> {
-        let server = Arc::clone(&lent.session.server);
+        let server = Arc::clone(&pooled.session.server);
         let status = server.semi_sync.map(|_| semi_sync::STATUS);
         let statements = [
             Some(first),
@@ -334,12 +338,15 @@ impl Link {
         ];
         let statements: Vec<&str> = statements.into_iter().flatten().collect();
         let at = 1 + usize::from(status.is_some());
-        let mut results = lent.run(statements.join("; ")).await.map_err(|mut error| {
-            if error.completed > at {
-                error.class = Class::Unknown;
-            }
-            error.after(Sent::Maybe)
-        })?;
+        let mut results = pooled
+            .run(statements.join("; "))
+            .await
+            .map_err(|mut error| {
+                if error.completed > at {
+                    error.class = Class::Unknown;
+                }
+                error.after(Sent::Maybe)
+            })?;
         if results.len() != statements.len() {
             return Err(Error::protocol("the server has skipped a statement").after(Sent::Maybe));
         }
@@ -356,22 +363,22 @@ fn missing_result() -> Error {
     Error::protocol("a result is missing")
 }
 
-async fn roll_back(lent: &mut Lent<'_>) -> Result<(), Error> {
-    let rollback = lent.session.server.ending("ROLLBACK");
-    lent.run(format!("{END}; {rollback}")).await.map(drop)
+async fn roll_back(pooled: &mut PooledConnection<'_>) -> Result<(), Error> {
+    let rollback = pooled.session.server.ending("ROLLBACK");
+    pooled.run(format!("{END}; {rollback}")).await.map(drop)
 }
 
 /// Rolls back after a conflict, and tells whether a table lock was its cause.
-async fn is_table_lock(mut lent: Lent<'_>, conflict: &Error) -> Result<bool, Error> {
-    roll_back(&mut lent).await?;
+async fn is_table_lock(mut pooled: PooledConnection<'_>, conflict: &Error) -> Result<bool, Error> {
+    roll_back(&mut pooled).await?;
     let mut is_locked = false;
     if conflict.number == Some(LOCK_WAIT_TIMEOUT) {
-        match lent.run(PROBE.into()).await {
+        match pooled.run(PROBE.into()).await {
             Err(error) if error.number == Some(LOCK_WAIT_TIMEOUT) => is_locked = true,
             Err(_) => return Ok(false),
             Ok(_) => {}
         }
     }
-    lent.put_back();
+    pooled.put_back();
     Ok(is_locked)
 }

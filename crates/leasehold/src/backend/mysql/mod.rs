@@ -38,7 +38,7 @@ mod health;
 mod jdbc;
 mod link;
 mod logins;
-mod news;
+mod notifications;
 mod pool;
 mod recent;
 mod replication;

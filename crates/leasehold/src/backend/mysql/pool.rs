@@ -88,7 +88,7 @@ struct Idle {
 type Thread = (i64, u64);
 
 /// A connection in use. Dropping it closes the connection.
-pub(super) struct Lent<'a> {
+pub(super) struct PooledConnection<'a> {
     pub(super) session: Session,
     /// When it was last used, if its ping was skipped.
     pub(super) idle_since: Option<Instant>,
@@ -123,7 +123,7 @@ impl Pool {
         self: &Arc<Self>,
         writes: bool,
         skips_ping: bool,
-    ) -> Result<Lent<'_>, Error> {
+    ) -> Result<PooledConnection<'_>, Error> {
         let context = Context::current();
         let room = self.gate.admit(context);
         let room = (self.config.clock).within(context.timeout(self.config.call_timeout), room);
@@ -141,22 +141,22 @@ impl Pool {
             Some(idle) => Box::pin(self.revive(idle, context)).await?,
             None => Box::pin(self.open(context)).await?,
         };
-        let mut lent = Lent {
+        let mut pooled = PooledConnection {
             session,
             idle_since,
             pool: self,
             _room: room,
         };
         let tolerated = if writes { 0 } else { MOST - 1 };
-        if let Some(row) = lent.blocked_threads(tolerated).await?.get(tolerated) {
+        if let Some(row) = pooled.blocked_threads(tolerated).await?.get(tolerated) {
             let (seconds, state) = (row.get::<u64>(1)?, row.text(2).unwrap_or("no state"));
-            lent.put_back();
+            pooled.put_back();
             let state = one_line(state);
             let message = format!("an earlier statement has been blocked for {seconds} s: {state}");
             let hint = "check the server's semi-synchronous replicas and its disks";
             return Err(Failure::unavailable(message).with_hint(hint).into());
         }
-        Ok(lent)
+        Ok(pooled)
     }
 
     /// Closes the connections that are not in use.
@@ -373,7 +373,7 @@ impl Pool {
     }
 }
 
-impl Lent<'_> {
+impl PooledConnection<'_> {
     /// What the server answers in time.
     pub(super) async fn run(&mut self, script: String) -> Result<Vec<ResultSet>, Error> {
         let (config, session) = (&self.pool.config, &mut self.session);

@@ -20,7 +20,7 @@ use super::{
     failure::Error,
     health,
     link::Link,
-    news::News,
+    notifications::Notifications,
     recent::RecentKeys,
     replication, schema,
     server::Server,
@@ -42,7 +42,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Table {
     link: Arc<Link>,
-    news: News,
+    notifications: Notifications,
     epoch: Epoch,
     recent: RecentKeys,
     /// The server has refused `PREPARE` or a user variable. Each refusal costs a connection.
@@ -76,7 +76,7 @@ impl Table {
     pub(super) fn new(link: Arc<Link>) -> Self {
         Self {
             link,
-            news: News::new(),
+            notifications: Notifications::new(),
             epoch: Epoch::default(),
             recent: RecentKeys::default(),
             lacks_prepare: AtomicBool::new(false),
@@ -197,7 +197,7 @@ impl Table {
         let version = self.new_version();
         let pairs = changes
             .iter()
-            .map(|it| Some((it, *it.seen?, self.news.sending(it, sent))));
+            .map(|it| Some((it, *it.seen?, self.notifications.sending(it, sent))));
         // Nothing is created here: `open` did, or the row is gone.
         let Some(mut pairs) = pairs.collect::<Option<Vec<_>>>() else {
             return Ok((Written::Changed, None));
@@ -206,9 +206,9 @@ impl Table {
         pairs.sort_by_key(|(change, ..)| change.key);
         let writes = |server: &Server| {
             let mut writes = Vec::new();
-            for (change, seen, news) in &pairs {
+            for (change, seen, notifications) in &pairs {
                 writes.push(update(change, seen ^ server.salt, version ^ server.salt));
-                writes.extend(news.clone());
+                writes.extend(notifications.clone());
             }
             writes
         };
@@ -280,7 +280,10 @@ impl Register for Table {
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
         let found =
             schema::with_tables(&self.link, || Box::pin(self.select_or_insert(key))).await?;
-        Ok(found.inspect(|it| self.news.observe(&it.text, self.link.config().clock.now())))
+        Ok(found.inspect(|it| {
+            self.notifications
+                .observe(&it.text, self.link.config().clock.now())
+        }))
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
@@ -363,7 +366,7 @@ impl Register for Table {
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {
-        self.news.listen(client, listener, &self.link);
+        self.notifications.listen(client, listener, &self.link);
     }
 }
 

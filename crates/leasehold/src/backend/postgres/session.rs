@@ -14,8 +14,8 @@ use super::{
     config::Config,
     connection::{Connection, hosts},
     executor::{Executor, Lost, Statement, Work},
-    hearing::Hearing,
     hints::Hints,
+    notify_probe::NotifyProbe,
     sequence::Bounds,
     takeover::{self, Inbox},
 };
@@ -70,7 +70,7 @@ pub(super) struct Session {
     /// A server, and a connection to it that takes over from a silent one.
     replacement: Option<(usize, Connection)>,
     latency: Latency,
-    hearing: Hearing,
+    notify_probe: NotifyProbe,
     hints: Arc<Hints>,
     /// The server wakes a listening backend for every notification in its database.
     is_listening: bool,
@@ -103,7 +103,7 @@ impl Session {
             listeners: BTreeMap::new(),
             connection: None,
             server: 0,
-            hearing: Hearing::Sure,
+            notify_probe: NotifyProbe::Sure,
             hints: Arc::default(),
             is_listening: false,
         };
@@ -128,7 +128,7 @@ impl Session {
                 pause = self.try_to_connect(pause).await;
                 continue;
             };
-            let is_probing = matches!(self.hearing, Hearing::Probing(_));
+            let is_probing = matches!(self.notify_probe, NotifyProbe::Probing(_));
             let mut work = Work::default();
             let outcome = tokio::select! { biased;
                 order = self.inbox.next() => match order {
@@ -141,17 +141,17 @@ impl Session {
                 },
                 heard = catch_panic(connection.notification()) => match heard {
                     Ok(Some(heard)) => {
-                        self.hearing = Hearing::Sure;
+                        self.notify_probe = NotifyProbe::Sure;
                         self.hand_on(&heard);
                         Ok(())
                     }
                     _ => Err(Lost),
                 },
-                () = self.hearing.until_due(&clock), if !self.listeners.is_empty() => {
+                () = self.notify_probe.until_due(&clock), if !self.listeners.is_empty() => {
                     if connection.has_deferred() {
                         self.supervise(Query::Listen, &mut connection).await
                     } else {
-                        self.look_into_hearing();
+                        self.advance_notify_probe();
                         Ok(())
                     }
                 }
@@ -170,7 +170,7 @@ impl Session {
             };
             // What came beside the answers: who gives orders all the time must hear it too.
             while let Some(heard) = connection.buffered() {
-                self.hearing.heard_by_chance();
+                self.notify_probe.heard_by_chance();
                 self.hand_on(&heard);
             }
             if outcome.is_ok() {
@@ -256,17 +256,17 @@ impl Session {
         if let Some(listener) = self.listeners.get(heard.channel()) {
             self.hints.hear(heard.payload());
             listener.hear(heard.payload());
-            if !self.hearing.is_sure() {
+            if !self.notify_probe.is_sure() {
                 listener.doubt();
             }
         }
     }
 
-    fn look_into_hearing(&mut self) {
+    fn advance_notify_probe(&mut self) {
         if let Some((channel, listener)) = self.listeners.first_key_value() {
             let server = (self.server, self.latency.get());
-            self.hearing.advance(&self.config, server, channel);
-            if matches!(self.hearing, Hearing::Deaf) {
+            self.notify_probe.advance(&self.config, server, channel);
+            if matches!(self.notify_probe, NotifyProbe::Deaf) {
                 listener.hears_nothing();
             }
         }
@@ -287,7 +287,7 @@ impl Session {
         self.server = server;
         (self.last_heartbeat, self.owes_heartbeat) = (self.config.clock.now(), false);
         self.is_listening = !self.listeners.is_empty();
-        self.hearing = Hearing::new(is_direct, self.last_heartbeat);
+        self.notify_probe = NotifyProbe::new(is_direct, self.last_heartbeat);
         for listener in self.listeners.values() {
             if !is_direct {
                 listener.doubt();
@@ -315,7 +315,7 @@ impl Session {
                     let channel = channel(&client);
                     // Nobody notifies a client before its first write has committed.
                     connection.defer_listen(&channel);
-                    if !self.hearing.is_sure() {
+                    if !self.notify_probe.is_sure() {
                         listener.doubt();
                     }
                     self.listeners.insert(channel, listener);
@@ -325,7 +325,7 @@ impl Session {
             next = room.then(|| self.inbox.try_next()).flatten();
         }
         // Notifications arrive only where the session is this client's own.
-        self.executor.keeps_session = self.hearing.is_sure();
+        self.executor.keeps_session = self.notify_probe.is_sure();
         // Claims commit durably anyway, so swaps share their fsync. An insert may wait for a row
         // that another transaction is writing, but that one has done its inserts and waits no more.
         if reads.iter().any(Statement::claims) {
@@ -339,7 +339,7 @@ impl Session {
                 .values()
                 .next()
                 .is_some_and(Listener::take_poll);
-            self.hearing.count_transaction(is_polling);
+            self.notify_probe.count_transaction(is_polling);
         }
         if self.latency.last() >= hedge::DELAY && !self.inbox.is_empty() {
             let clock = &self.config.clock;

@@ -153,11 +153,13 @@ impl Table {
         let schema = &self.config.schema;
         let reread = reread.map(|key| Operation::Reread { key: key.into() });
         let rows = self.execute(true, reread, |tag| match pairs[..] {
-            [(change, seen)] if change.news.is_empty() && hinted.is_none() => Operation::Swap {
-                key: change.key.into(),
-                seen,
-                text: (!change.is_free).then(|| change.text.into()),
-            },
+            [(change, seen)] if change.notifications.is_empty() && hinted.is_none() => {
+                Operation::Swap {
+                    key: change.key.into(),
+                    seen,
+                    text: (!change.is_free).then(|| change.text.into()),
+                }
+            }
             [pair] => Operation::Sql(writes::replace(schema, tag, pair, hinted)),
             _ => Operation::Sql(writes::replace_all(schema, tag, &pairs)),
         });

@@ -13,10 +13,10 @@ pub(super) fn replace(
 ) -> String {
     let (seen, version) = (salted(schema, seen), salted(schema, "version"));
     // Several new holders would defeat each other's renewals.
-    let mut grants = change.news.iter().filter(|it| is_grant(&it.1));
+    let mut grants = change.notifications.iter().filter(|it| is_grant(&it.1));
     let only = grants.next().filter(|_| grants.next().is_none());
     let hint = only.map(|it| hints::notification(&channel(&it.0), &version));
-    let news = news(change, hint);
+    let notify = notify_columns(change, hint);
     let has_text = hinted.map(|it| format!(" AND entry = {}", literal(it)));
     let same = format!(
         "name = (SELECT name FROM {schema}.locks WHERE name = {} AND version = {seen}{} \
@@ -26,13 +26,13 @@ pub(super) fn replace(
     );
     if change.is_free {
         return format!(
-            "DELETE FROM {schema}.locks WHERE {same} RETURNING {tag}::int8, NULL::int8{news}"
+            "DELETE FROM {schema}.locks WHERE {same} RETURNING {tag}::int8, NULL::int8{notify}"
         );
     }
     format!(
         "UPDATE {schema}.locks SET version = nextval('{schema}.numbers'), \
          written = clock_timestamp(), entry = {} WHERE {same} \
-         RETURNING {tag}::int8, {version}{news}",
+         RETURNING {tag}::int8, {version}{notify}",
         literal(change.text)
     )
 }
@@ -46,7 +46,10 @@ pub(super) fn replace_all(schema: &str, tag: i64, changes: &[(&Change<'_, i64>, 
         .iter()
         .map(|(it, _)| format!("({}, {})", literal(it.key), literal(it.text)));
     let (seen, new) = (seen.collect::<Vec<_>>(), new.collect::<Vec<_>>());
-    let news: String = changes.iter().map(|(it, _)| news(it, None)).collect();
+    let notify: String = changes
+        .iter()
+        .map(|(it, _)| notify_columns(it, None))
+        .collect();
     let version = salted(schema, "it.version");
     format!(
         "WITH same AS (SELECT name FROM {schema}.locks WHERE (name, version) IN ({}) \
@@ -54,7 +57,7 @@ pub(super) fn replace_all(schema: &str, tag: i64, changes: &[(&Change<'_, i64>, 
          UPDATE {schema}.locks AS it SET version = nextval('{schema}.numbers'), \
          written = clock_timestamp(), entry = new.entry FROM (VALUES {}) AS new (name, entry) \
          WHERE it.name = new.name AND (SELECT count(*) FROM same) = {} \
-         RETURNING {tag}::int8, {version}, it.name::text{news}",
+         RETURNING {tag}::int8, {version}, it.name::text{notify}",
         seen.join(", "),
         new.join(", "),
         changes.len(),
@@ -68,14 +71,14 @@ pub(super) fn notifications<'a>(
     let notify = |(client, message): &(ClientId, String)| {
         format!("pg_notify('{}', {})", channel(client), literal(message))
     };
-    change.news.iter().map(notify)
+    change.notifications.iter().map(notify)
 }
 
 /// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
 ///
 /// A commit notifies even if its wait for a synchronous standby is cancelled, and a waiter would
 /// take that for a grant. So on such a server the last column asks for a separate transaction.
-fn news(change: &Change<'_, i64>, hint: Option<String>) -> String {
+fn notify_columns(change: &Change<'_, i64>, hint: Option<String>) -> String {
     const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";
     let column = |call| format!(", CASE WHEN NOT {WAITS} THEN {call} END");
     let columns: String = hint

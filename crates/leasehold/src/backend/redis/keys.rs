@@ -87,7 +87,7 @@ impl Prefix {
     /// Where nodes that vote tell that `name` was given up: one of a few channels, so that nobody
     /// listens to thousands.
     #[must_use]
-    pub fn news(&self, name: &Name) -> String {
+    pub fn releases(&self, name: &Name) -> String {
         format!("{self}~news:{}", slot::of(name.as_str().as_bytes()) % 64)
     }
 }

@@ -199,7 +199,7 @@ impl Backend for Redis {
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.put_out(name, observed).await
+        self.end_lease(name, observed).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {

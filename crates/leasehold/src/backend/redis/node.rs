@@ -26,7 +26,7 @@ use crate::{
         Activity, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
         hedge::Context,
         node::{
-            Greeting, Mark, Names, News, Node, Notify, QueueState, Queueing, Reply, Session,
+            Greeting, Mark, Names, Node, NodeEvent, Notify, QueueState, Queueing, Reply, Session,
             Unmarked, Vote,
         },
     },
@@ -48,7 +48,7 @@ const GREETING: Timeouts = Timeouts {
 pub struct RedisNode {
     config: Config,
     manager: ConnectionManager,
-    news: Mutex<Option<mpsc::Receiver<News>>>,
+    events: Mutex<Option<mpsc::Receiver<NodeEvent>>>,
 }
 
 impl RedisNode {
@@ -62,13 +62,13 @@ impl RedisNode {
         let config = config.activated();
         let activity = config.activity.clone();
         let _context = activity.runtime().map(tokio::runtime::Handle::enter);
-        let (sender, news) = mpsc::channel(EVENT_BUFFER);
-        let router = Arc::new(Router::with_news(config.prefix().clone(), sender));
+        let (sender, events) = mpsc::channel(EVENT_BUFFER);
+        let router = Arc::new(Router::with_events(config.prefix().clone(), sender));
         router.hear(&config.prefix().revoked());
         Self {
             manager: ConnectionManager::start(config.clone(), router),
             config,
-            news: Mutex::new(Some(news)),
+            events: Mutex::new(Some(events)),
         }
     }
 
@@ -112,9 +112,9 @@ impl Node for RedisNode {
         Some(self.config.activity.clone())
     }
 
-    fn news(&self) -> mpsc::Receiver<News> {
-        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
-        news.take().unwrap_or_else(|| mpsc::channel(1).1)
+    fn events(&self) -> mpsc::Receiver<NodeEvent> {
+        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        events.take().unwrap_or_else(|| mpsc::channel(1).1)
     }
 
     fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
@@ -170,7 +170,11 @@ impl RedisSession {
         owner: &Owner,
         tell: bool,
     ) -> Result<Released, Failure> {
-        let channel = if tell { &self.prefix.news(name) } else { "" };
+        let channel = if tell {
+            &self.prefix.releases(name)
+        } else {
+            ""
+        };
         let call = self
             .call(&LEAVE, [name].into_iter())
             .arg(owner.as_str())
@@ -215,9 +219,9 @@ impl RedisSession {
         ))
     }
 
-    async fn publish(&self, channel: String, news: String) {
+    async fn publish(&self, channel: String, message: String) {
         let mut publish = redis::cmd("PUBLISH");
-        publish.arg(channel).arg(news);
+        publish.arg(channel).arg(message);
         // A hint: those who miss it find out by asking.
         let _ = self.connection.ask(&publish).await;
     }
@@ -273,7 +277,7 @@ impl Session for RedisSession {
 
     fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
         Box::pin(async move {
-            let releases = self.subscribe(self.prefix.news(&request.name));
+            let releases = self.subscribe(self.prefix.releases(&request.name));
             if !self.has_queue() {
                 return releases.await.map(|_| false);
             }
@@ -398,7 +402,7 @@ impl Session for RedisSession {
             if done {
                 let revoked = format!("revoked {observed}");
                 self.publish(self.prefix.revoked(), revoked).await;
-                self.publish(self.prefix.news(name), free(observed, name))
+                self.publish(self.prefix.releases(name), free(observed, name))
                     .await;
             }
             Ok(done)

@@ -17,7 +17,7 @@ use super::{
     topology::Topology,
     wire,
 };
-use crate::backend::{Event, common::listeners::Listeners, node::News};
+use crate::backend::{Event, common::listeners::Listeners, node::NodeEvent};
 
 /// Knows the clients of this process and what they listen to.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Router {
     /// `None` without Sentinels.
     pub(super) quorum: Option<Arc<LastQuorum>>,
     /// For a node among several: what is told to all.
-    news: Option<mpsc::Sender<News>>,
+    events: Option<mpsc::Sender<NodeEvent>>,
     /// For a cluster, whose members all pass on what one of them publishes: the last grants told.
     told: Option<Mutex<VecDeque<Vec<u8>>>>,
     /// A grant is to be asked for once more by the one that hears of it.
@@ -48,7 +48,7 @@ impl Router {
             listeners: Listeners::default(),
             recovery: None,
             quorum: None,
-            news: None,
+            events: None,
             told: None,
             confirms: false,
             channels: Mutex::default(),
@@ -70,16 +70,16 @@ impl Router {
     }
 
     /// A router for a node among several, which tells everybody what happens.
-    pub(super) fn with_news(prefix: Prefix, news: mpsc::Sender<News>) -> Self {
+    pub(super) fn with_events(prefix: Prefix, events: mpsc::Sender<NodeEvent>) -> Self {
         Self {
-            news: Some(news),
+            events: Some(events),
             ..Self::new(prefix)
         }
     }
 
     /// Whether the server is one node of a Redlock.
     pub(super) const fn is_for_node(&self) -> bool {
-        self.news.is_some()
+        self.events.is_some()
     }
 
     /// The channel of `owner`'s client, if nobody has heard it yet.
@@ -138,9 +138,9 @@ impl Router {
 
     /// Passes on what arrived.
     pub(super) fn route(&self, message: &[u8]) {
-        match &self.news {
-            Some(news) => {
-                read_news(message).map(|told| news.try_send(told));
+        match &self.events {
+            Some(events) => {
+                read_event(message).map(|told| events.try_send(told));
             }
             None if self.is_repeated(message) => {}
             None => match read(message) {
@@ -211,21 +211,28 @@ fn read(message: &[u8]) -> Option<Event> {
 }
 
 /// `free <owner> <name>`, `reserved <name>`, `turn <ticket> <delay> <name>` or `revoked <owner>`.
-fn read_news(message: &[u8]) -> Option<News> {
+fn read_event(message: &[u8]) -> Option<NodeEvent> {
     let (kind, rest) = std::str::from_utf8(message).ok()?.split_once(' ')?;
     match kind {
         "free" => {
             let (owner, name) = rest.split_once(' ')?;
-            Some(News::Free(Name::new(name).ok()?, Owner::parse(owner).ok()?))
+            Some(NodeEvent::Free(
+                Name::new(name).ok()?,
+                Owner::parse(owner).ok()?,
+            ))
         }
-        "reserved" => Some(News::Reserved(Name::new(rest).ok()?)),
+        "reserved" => Some(NodeEvent::Reserved(Name::new(rest).ok()?)),
         "turn" => {
             let mut words = rest.splitn(3, ' ');
             let ticket = words.next()?.parse().ok()?;
             let delay = Duration::from_millis(words.next()?.parse().ok()?);
-            Some(News::Turn(Name::new(words.next()?).ok()?, ticket, delay))
+            Some(NodeEvent::Turn(
+                Name::new(words.next()?).ok()?,
+                ticket,
+                delay,
+            ))
         }
-        "revoked" => Some(News::Revoked(Owner::parse(rest).ok()?)),
+        "revoked" => Some(NodeEvent::Revoked(Owner::parse(rest).ok()?)),
         _ => None,
     }
 }
@@ -289,7 +296,7 @@ mod tests {
     proptest! {
         #[test]
         fn anything_may_arrive(message: Vec<u8>, text in "(granted|again|revoked) .{0,40}") {
-            let _ = (read(&message), read(text.as_bytes()), read_news(&message));
+            let _ = (read(&message), read(text.as_bytes()), read_event(&message));
         }
     }
 }

@@ -147,7 +147,7 @@ impl Redis {
     }
 
     /// Ends the lease whose value is `observed`.
-    pub(super) async fn put_out(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    pub(super) async fn end_lease(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.settle(name).await?;
         let victim = Owner::parse(observed).ok();
         let channel = victim.map(|owner| self.prefix().channel(&owner.client()));

@@ -97,7 +97,7 @@ impl Redlock {
     async fn open(nodes: Arc<Nodes>) -> Result<Self, Failure> {
         let queue = Arc::new(WaitQueue::new(Arc::clone(&nodes)));
         for at in 0..nodes.members.len() {
-            let news = nodes.members[at].node.news();
+            let events = nodes.members[at].node.events();
             let new_task = || NodeTask {
                 nodes: Arc::clone(&nodes),
                 at,
@@ -106,7 +106,7 @@ impl Redlock {
             let running = nodes.spawn(async move {
                 tokio::select! { biased;
                     () = task.run(|| queue.listeners.tell(Event::Reconnected)) => {}
-                    () = queue.listen(news) => {}
+                    () = queue.listen(events) => {}
                 }
             });
             nodes.spawn(async move {

@@ -234,7 +234,7 @@ mod tests {
     use crate::{
         backend::{
             common::activity::Demand,
-            node::{News, Node, Reply},
+            node::{Node, NodeEvent, Reply},
             redlock::Settings,
         },
         clock::Clock,
@@ -249,7 +249,7 @@ mod tests {
             "down".into()
         }
 
-        fn news(&self) -> mpsc::Receiver<News> {
+        fn events(&self) -> mpsc::Receiver<NodeEvent> {
             mpsc::channel(1).1
         }
 

@@ -17,7 +17,7 @@ use super::{
     state::lock,
     waiters::{Group, STAGGER, Waiters},
 };
-use crate::backend::{Event, HandOff, common::listeners::Listeners, node::News};
+use crate::backend::{Event, HandOff, common::listeners::Listeners, node::NodeEvent};
 
 #[derive(Debug)]
 pub(super) struct WaitQueue {
@@ -97,21 +97,21 @@ impl WaitQueue {
     }
 
     /// Handles the notifications of one node. Never returns.
-    pub(super) async fn listen(self: &Arc<Self>, mut notifications: mpsc::Receiver<News>) {
+    pub(super) async fn listen(self: &Arc<Self>, mut notifications: mpsc::Receiver<NodeEvent>) {
         let mut reserved = None;
         while let Some(notification) = notifications.recv().await {
             match notification {
-                News::Reserved(name) => reserved = Some(name),
-                News::Free(name, by) => {
+                NodeEvent::Reserved(name) => reserved = Some(name),
+                NodeEvent::Free(name, by) => {
                     let is_reserved = reserved.take().as_ref() == Some(&name);
                     self.update(&name, |group, now| {
                         group.released(by, is_reserved, now, |ticket| self.jitter(ticket));
                     });
                 }
-                News::Turn(name, ticket, delay) => {
+                NodeEvent::Turn(name, ticket, delay) => {
                     self.update(&name, |group, now| group.chosen(ticket, now, delay));
                 }
-                News::Revoked(owner) => self.listeners.tell(Event::Revoked { owner }),
+                NodeEvent::Revoked(owner) => self.listeners.tell(Event::Revoked { owner }),
             }
         }
         std::future::pending().await
@@ -159,6 +159,6 @@ impl WaitQueue {
     }
 
     fn jitter(&self, ticket: u64) -> Duration {
-        pause::news(STAGGER, self.age(ticket), self.nodes.settings.random.bits())
+        pause::after_notification(STAGGER, self.age(ticket), self.nodes.settings.random.bits())
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::{
     ClientId, Instant,
-    entry::{Entry, News, Notice},
+    entry::{Entry, Notice, NoticeKind},
     register::{Answer, Command, Draft, Known, LocalClocks, Moment, Value},
     round::Conditions,
 };
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::backend::{
     Attempt, Failure, Grant, Name, Request,
-    common::wire::Letter,
+    common::wire::Notification,
     hedge::{self, Context},
 };
 
@@ -30,7 +30,7 @@ pub(super) struct Encoded<V> {
     pub(super) extended: Vec<Extended>,
     key: String,
     text: String,
-    news: Vec<(ClientId, String)>,
+    notifications: Vec<(ClientId, String)>,
 }
 
 /// How long a message may be under way before it counts as lost. That only starts polling.
@@ -44,7 +44,7 @@ impl<V> Encoded<V> {
             text: &self.text,
             is_free: self.next.entry.is_empty(),
             last_token: self.next.value.last_token,
-            news: &self.news,
+            notifications: &self.notifications,
         }
     }
 
@@ -160,7 +160,7 @@ impl<R: Register> Shared<R> {
         Encoded {
             key: self.key(name),
             text: wire::to_text(&next.value),
-            news: self.news(name, &next),
+            notifications: self.notifications(name, &next),
             name: name.clone(),
             extended,
             next,
@@ -200,16 +200,20 @@ impl<R: Register> Shared<R> {
 
     /// Messages to clients of other processes. One of them may have adopted a lease that was made
     /// here.
-    fn news(&self, name: &Name, draft: &Draft<R::Version>) -> Vec<(ClientId, String)> {
-        let is_remote = |it: &&Notice| !self.listeners.knows(&it.owner) || it.news == News::Revoked;
+    fn notifications(&self, name: &Name, draft: &Draft<R::Version>) -> Vec<(ClientId, String)> {
+        let is_remote =
+            |it: &&Notice| !self.listeners.knows(&it.owner) || it.kind == NoticeKind::Revoked;
         let message = |notice: &Notice| {
             let (key, notice) = (self.key(name), notice.clone());
-            (notice.owner.client(), Letter { key, notice }.to_text())
+            (
+                notice.owner.client(),
+                Notification { key, notice }.to_text(),
+            )
         };
-        let mut news = Vec::from_iter(draft.notices.iter().filter(is_remote).map(message));
+        let mut notifications = Vec::from_iter(draft.notices.iter().filter(is_remote).map(message));
         let next_up = self.next_up(draft).into_iter();
-        news.extend(next_up.map(|it| (it, NEXT_UP.into())));
-        news
+        notifications.extend(next_up.map(|it| (it, NEXT_UP.into())));
+        notifications
     }
 
     /// Notes waiters that were made holders a while ago and have not heard of it. Polling starts,

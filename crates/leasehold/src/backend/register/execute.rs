@@ -4,7 +4,7 @@ use std::{slice::from_ref, time::Duration};
 
 use leasehold_core::{
     FencingToken, Instant,
-    entry::{Entry, Member, News},
+    entry::{Entry, Member, NoticeKind},
     register::{Age, Answer},
     round::{Round, Source, Step},
 };
@@ -205,7 +205,7 @@ impl<R: Register> Drop for Unanswered<'_, R> {
             shared.names.at(name, |it| it.cache.unanswered(next));
             // The store notifies only other processes of a hand-off.
             for notice in &next.notices {
-                if let News::Granted { .. } = notice.news {
+                if let NoticeKind::Granted { .. } = notice.kind {
                     let owner = notice.owner.clone();
                     shared.overflow.tell(Event::Again { owner });
                 }

@@ -9,7 +9,7 @@ use std::{
 
 use leasehold_core::{
     ClientId, Grant, Instant, Owner,
-    entry::News,
+    entry::NoticeKind,
     register::{Draft, Known},
 };
 use tokio::sync::oneshot;
@@ -109,7 +109,8 @@ impl<R: Register> Shared<R> {
     /// Whom to tell [`NEXT_UP`]: the first waiters if `draft` hands the lock off after a brief hold.
     /// The former holder counts as the last, because it often comes back.
     pub(super) fn next_up(&self, draft: &Draft<R::Version>) -> Vec<ClientId> {
-        let hands_off = (draft.notices.iter()).any(|it| matches!(it.news, News::Granted { .. }));
+        let hands_off =
+            (draft.notices.iter()).any(|it| matches!(it.kind, NoticeKind::Granted { .. }));
         if !hands_off || !self.register.polls() {
             return Vec::new();
         }

@@ -67,7 +67,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// - a change is made only if its key still has the version that was `seen`
     /// - no two values of a key ever have the same version, also if it was removed in between
     /// - if a failover can lose commits, a version from one server matches on no other
-    /// - afterwards each change's `news` are told to those who [`listen`](Self::listen)
+    /// - afterwards each change's `notifications` are told to those who [`listen`](Self::listen)
     fn write(
         &self,
         changes: &[Change<'_, Self::Version>],
@@ -163,7 +163,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         Pace::default()
     }
 
-    /// Whether the `news` of a [`write`](Self::write) reach those who [`listen`](Self::listen).
+    /// Whether the `notifications` of a [`write`](Self::write) reach those who [`listen`](Self::listen).
     /// Otherwise waiters look by themselves, as often as [`pace`](Self::pace) says.
     fn tells(&self) -> bool {
         false
@@ -271,7 +271,7 @@ pub struct Change<'a, V> {
     /// The last fencing token that the name gave; zero for none.
     pub last_token: u64,
     /// Whom to tell what. Hints: they may be late, repeated or lost.
-    pub news: &'a [(ClientId, String)],
+    pub notifications: &'a [(ClientId, String)],
 }
 
 /// One value to be replaced by [`Register::swap`].

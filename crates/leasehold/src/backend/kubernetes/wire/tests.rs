@@ -21,7 +21,7 @@ fn written(lease: &Lease, text: &str) -> Lease {
         text,
         is_free: false,
         last_token: 5,
-        news: &[],
+        notifications: &[],
     };
     let mut next = lease.replacement(&change, &wire::parse(text).unwrap());
     let fields = json!({ "f:metadata": { "f:annotations": { "f:leasehold/entry": {} } } });
@@ -62,7 +62,10 @@ fn an_overwritten_holder_keeps_the_name_closed_until_its_time_is_over() {
     let member = read(&cleared, 3).entry.members.remove(0);
     assert_eq!((member.kept, member.mode), (true, Mode::Exclusive));
     assert!(read(&cleared, 4).entry.is_empty());
-    assert_eq!(cleared.news(), [format!("leasehold1 again {WAITER}")]);
+    assert_eq!(
+        cleared.notifications(),
+        [format!("leasehold1 again {WAITER}")]
+    );
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl RedisSession {
     fn leave_call(&self, name: &Name, holder: &str, owner: &Owner, ticket: Option<u64>) -> Call {
         self.queue_call(&LEAVE, name)
             .arg(holder)
-            .arg(self.prefix.news(name))
+            .arg(self.prefix.releases(name))
             .arg(free(owner.as_str(), name))
             .arg(ticket.map(|it| waiter(owner, it)).unwrap_or_default())
             .arg(self.prefix.channels())

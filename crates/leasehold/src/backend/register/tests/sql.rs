@@ -133,7 +133,7 @@ impl Sql {
         if server.is_replayed.swap(false, Relaxed) {
             return Ok((Written::Changed, server.cells.read(change.key).await?));
         }
-        for (client, message) in change.news.iter().filter(|_| self.tells()) {
+        for (client, message) in change.notifications.iter().filter(|_| self.tells()) {
             if message == NEXT_UP {
                 server.next_up.lock().unwrap().push(client.clone());
                 continue;

@@ -24,7 +24,7 @@ use crate::{
 
 /// Who listens, and how eagerly.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct Notifications {
     state: Arc<Mutex<State>>,
     /// Ends a long pause, because a client has begun to wait.
     wake: Arc<Notify>,
@@ -60,7 +60,7 @@ const BATCH: usize = 1000;
 /// at once, which delays its grant.
 const EARLY_CLEANERS: u64 = 16;
 
-impl News {
+impl Notifications {
     /// To be called within a tokio runtime.
     pub(super) fn new() -> Self {
         Self {
@@ -87,7 +87,7 @@ impl News {
     /// Takes in a change that is about to be sent. Returns the statement that stores its news.
     pub(super) fn sending(&self, change: &Change<'_, i64>, now: Instant) -> Option<String> {
         let mut rows = Vec::new();
-        for (client, message) in change.news {
+        for (client, message) in change.notifications {
             let (client, mut state) = (client.to_string(), lock(&self.state));
             if message == NEXT_UP && state.listeners.contains_key(&client) {
                 state.may_return = Some(now);
@@ -142,7 +142,7 @@ impl State {
 }
 
 /// The reader keeps the connections open.
-impl Drop for News {
+impl Drop for Notifications {
     fn drop(&mut self) {
         if let Some(reader) = lock(&self.state).reader.take() {
             reader.abort();

@@ -14,7 +14,7 @@ use crate::{clock::Clock, task::spawn};
 
 /// What is known of it.
 #[derive(Debug)]
-pub(super) enum Hearing {
+pub(super) enum NotifyProbe {
     /// They arrive.
     Sure,
     /// A proxy is in between. The probe starts `not_before`, once no transactions are left.
@@ -40,7 +40,7 @@ const PROBES: u32 = 20;
 /// It only delays a warning: a notification that comes later still ends the polling.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Hearing {
+impl NotifyProbe {
     pub(super) fn new(is_direct: bool, now: Instant) -> Self {
         if is_direct {
             return Self::Sure;
@@ -77,7 +77,7 @@ impl Hearing {
         }
     }
 
-    /// Waits until [`Hearing::advance`] is due. Cancel safe.
+    /// Waits until [`NotifyProbe::advance`] is due. Cancel safe.
     pub(super) async fn until_due(&self, clock: &Clock) {
         match self {
             Self::Unsure {
