@@ -8,7 +8,7 @@ use leasehold_testkit::sim::{self, Outcome, Plan};
 
 use crate::{
     ordered_queue::{self, Etcd, ZooKeeper},
-    registered::{Profile, Scenario},
+    sim_register::{Profile, Scenario},
     simulated::Setup,
 };
 

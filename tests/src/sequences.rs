@@ -6,7 +6,7 @@ use leasehold_testkit::spec::{Differences, Suite};
 
 use crate::{
     ordered_queue::{Cluster, Etcd, ZooKeeper},
-    registered::{Archive, Profile},
+    sim_register::{Archive, Profile},
     simulated::Shore,
 };
 

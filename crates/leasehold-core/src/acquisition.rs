@@ -1,4 +1,4 @@
-//! The client's side of one acquisition: when to ask, when to wait, when the lock is had.
+//! The client's side of one acquisition: when to ask, when to wait, when the lock is acquired.
 //!
 //! A state machine without I/O. The driver sends what [`Next`] says, and feeds back what happens:
 //! answers, failures, pushes, the passing of time.
@@ -34,14 +34,14 @@ pub enum Next {
     Call,
     /// Wait for a push, and send an attempt at this instant at the latest.
     Sleep(Instant),
-    /// The lock is had: the attempt that earned it was sent at `sent`.
+    /// The lock is acquired: the attempt that earned it was sent at `sent`.
     Hold {
         /// The grant.
         grant: Grant,
         /// From when its validity counts.
         sent: Instant,
     },
-    /// Maybe had, but not for its full TTL: renew this fencing token before anything.
+    /// Maybe acquired, but not for its full TTL: renew this fencing token before anything.
     Confirm(FencingToken),
     /// Give up this owner and start over with a new one, after a pause until this instant.
     StartOver(Instant),
@@ -57,7 +57,7 @@ pub enum Stop {
     Busy,
     /// The name is held in permits of this other limit.
     Conflict(u32),
-    /// The last attempt failed in a way that waiting does not mend, or the time is up and it had
+    /// The last attempt failed in a way that waiting does not fix, or the time is up and it had
     /// failed.
     Failed,
     /// The answer came so late that nothing worth having was left of the lease.
@@ -74,13 +74,13 @@ pub struct Terms {
     pub ttl: Ttl,
     /// What clocks may differ by.
     pub drift: Drift,
-    /// Whether to wait when the lock is not to be had now.
+    /// Whether to wait when the lock is not available now.
     pub waits: bool,
     /// When to stop waiting.
     pub give_up: Instant,
     /// Until when the first attempt may back off from concurrent writes.
     pub backoff_deadline: Instant,
-    /// Whether the lease is going to be renewed. One that is not is had for its whole TTL from the
+    /// Whether the lease is going to be renewed. One that is not must be granted for its whole TTL from the
     /// beginning.
     pub renews: bool,
     /// Whether each attempt needs an owner of its own.
@@ -275,7 +275,7 @@ impl Acquisition {
         match answer {
             Some(Renewed::Renewed(ttl)) => self.judge(now, Grant::new(token, ttl), sent, dice),
             Some(Renewed::NotOurs | Renewed::Missing) => self.start_over(now, dice),
-            // Maybe had: the next attempt is answered "already yours" if so.
+            // Maybe acquired: the next attempt is answered "already yours" if so.
             None => self.failed(now, true, dice),
         }
     }
@@ -338,7 +338,7 @@ impl Acquisition {
             return self.woke(now);
         }
         self.repeats = 0;
-        let sign_of_life = asked.after(jittered(heartbeat(self.terms.ttl), dice));
+        let next_heartbeat = asked.after(jittered(heartbeat(self.terms.ttl), dice));
         let change = now.after(change_in.max(RANK_STEP)).after(RANK_STEP * place);
         let poll = match self.polled_place {
             _ if place < WATCHFUL => change,
@@ -347,9 +347,9 @@ impl Acquisition {
                 let interval = change_in.max(RANK_STEP).saturating_mul(place) / WATCHFUL;
                 now.after(interval.max(now - since))
             }
-            None => sign_of_life,
+            None => next_heartbeat,
         };
-        self.sleep(poll.min(sign_of_life))
+        self.sleep(poll.min(next_heartbeat))
     }
 
     fn start_over(&mut self, now: Instant, dice: u64) -> Next {
@@ -385,13 +385,13 @@ pub fn handed_over(ttl: Ttl) -> Ttl {
     ttl.min(Ttl::clamped(patience(ttl)))
 }
 
-/// How often a waiter gives a sign of life.
+/// How often a waiter sends a heartbeat.
 #[must_use]
 pub fn heartbeat(ttl: Ttl) -> Duration {
     (ttl.get() / 3).clamp(Duration::from_millis(100), Duration::from_secs(3))
 }
 
-/// How long a waiter not heard from counts as alive: three signs of life, at least a second.
+/// How long a waiter not heard from counts as alive: three heartbeats, at least a second.
 #[must_use]
 pub fn patience(ttl: Ttl) -> Duration {
     (heartbeat(ttl) * 3).max(Duration::from_secs(1))

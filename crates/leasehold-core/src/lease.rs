@@ -136,7 +136,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The lease that was granted to an attempt sent at `sent` and is had since `now`, `dice` being
+    /// The lease that was granted to an attempt sent at `sent` and is held since `now`, `dice` being
     /// random bits.
     ///
     /// Its validity counts from when it was asked for; what the caller set as a limit to its own

@@ -143,7 +143,7 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         ),
         (
             "who watches forgets what it has seen",
-            broken(Mutant::ForgetsSights, Register::DESIGN),
+            broken(Mutant::ForgetsExpiries, Register::DESIGN),
             PROGRESS,
         ),
     ];

@@ -10,7 +10,7 @@ use leasehold_core::{
     round::{NameState, Round},
 };
 
-use super::{Asked, Call, Client, HandOff, Mutant, Register, Stage, State, TICK, Wish};
+use super::{Asked, Call, Client, HandOff, Intent, Mutant, Register, Stage, State, TICK};
 
 fn name() -> Name {
     Name::new("x").expect("a name")
@@ -92,19 +92,19 @@ impl Register {
     }
 
     /// A client reads the value for what it wants.
-    pub(super) fn look(&self, state: &mut State, at: usize, wish: Wish) -> Option<()> {
+    pub(super) fn look(&self, state: &mut State, at: usize, intent: Intent) -> Option<()> {
         let sent = self.clock(state, at);
-        let command = match wish {
-            Wish::Acquire => self.acquire(state, at)?,
-            Wish::Renew => self.renew(state, at)?,
-            Wish::Release => self.release(state, at)?,
+        let command = match intent {
+            Intent::Acquire => self.acquire(state, at)?,
+            Intent::Renew => self.renew(state, at)?,
+            Intent::Release => self.release(state, at)?,
         };
         let client = &mut state.clients[at];
         client.calls += 1;
-        if self.tries || self.mutant == Mutant::ForgetsSights {
+        if self.tries || self.mutant == Mutant::ForgetsExpiries {
             client.name = NameState::default();
         }
-        let is_repeat = self.repeats && wish != Wish::Acquire && client.late.is_some();
+        let is_repeat = self.repeats && intent != Intent::Acquire && client.late.is_some();
         let copy = is_repeat.then(|| client.name.clone());
         let round = Round::new([command].into(), Instant::ORIGIN, copy);
         self.begin(state, at, Asked { round, sent })

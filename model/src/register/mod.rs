@@ -46,7 +46,7 @@ pub enum Mutant {
     /// What clocks say is believed at once.
     BelievesClocks,
     /// A client forgets what it has seen.
-    ForgetsSights,
+    ForgetsExpiries,
     /// A waiter of the releasing process counts its full TTL from the write's reply.
     CountsFromReply,
     /// That TTL is promised, and not written.
@@ -121,9 +121,9 @@ pub enum Step {
     /// All clocks that can be set are set forward by an hour.
     Set,
     /// A client reads the value and decides what becomes of it.
-    Call(usize, Wish, InjectedFault),
+    Call(usize, Intent, InjectedFault),
     /// A client reads the value, and is stopped before it has looked at its clock.
-    Look(usize, Wish),
+    Look(usize, Intent),
     /// It goes on.
     Decide(usize, InjectedFault),
     /// Its write arrives, and the answer is heard.
@@ -136,7 +136,7 @@ pub enum Step {
 
 /// What a client wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Intent {
     /// The lock.
     Acquire,
     /// More time for it.
@@ -181,14 +181,14 @@ impl Model for Register {
                 // Whoever goes on at once might as well not have been stopped.
                 Some(Call::Read(_, _, since)) if *since == state.now => {}
                 Some(Call::Read(..) | Call::Claim(_)) => {
-                    steps.extend(FATES.map(|fate| Step::Decide(at, fate)));
+                    steps.extend(FATES.map(|fault| Step::Decide(at, fault)));
                 }
                 Some(Call::Sent(..)) => steps.push(Step::Write(at)),
                 None if client.calls == self.calls[at] => {}
                 None => {
-                    for &wish in client.stage.wishes() {
-                        steps.extend(FATES.map(|fate| Step::Call(at, wish, fate)));
-                        steps.push(Step::Look(at, wish));
+                    for &intent in client.stage.intents() {
+                        steps.extend(FATES.map(|fault| Step::Call(at, intent, fault)));
+                        steps.push(Step::Look(at, intent));
                     }
                 }
             }
@@ -209,12 +209,12 @@ impl Model for Register {
                 self.observe(&mut next);
             }
             Step::Set => next.steps += 1,
-            Step::Call(at, wish, fate) => {
-                self.look(&mut next, at, wish)?;
-                self.decide(&mut next, at, fate)?;
+            Step::Call(at, intent, fault) => {
+                self.look(&mut next, at, intent)?;
+                self.decide(&mut next, at, fault)?;
             }
-            Step::Look(at, wish) => self.look(&mut next, at, wish)?,
-            Step::Decide(at, fate) => self.decide(&mut next, at, fate)?,
+            Step::Look(at, intent) => self.look(&mut next, at, intent)?,
+            Step::Decide(at, fault) => self.decide(&mut next, at, fault)?,
             Step::Write(at) => self.write(&mut next, at)?,
             Step::WriteLate(at) => {
                 let draft = next.clients[at].late.take()?;

@@ -28,16 +28,16 @@ impl Register {
         self.perform(state, at, asked, step, None)
     }
 
-    /// Continues that round up to its write, which has this `fate`.
-    pub(super) fn decide(&self, state: &mut State, at: usize, fate: InjectedFault) -> Option<()> {
+    /// Continues that round up to its write, which has this `fault`.
+    pub(super) fn decide(&self, state: &mut State, at: usize, fault: InjectedFault) -> Option<()> {
         match state.clients[at].call.take()? {
             Call::Read(asked, known, _) => {
                 let step = Step::Apply(Arc::unwrap_or_clone(known));
-                self.perform(state, at, Arc::unwrap_or_clone(asked), step, Some(fate))
+                self.perform(state, at, Arc::unwrap_or_clone(asked), step, Some(fault))
             }
             Call::Claim(asked) => {
-                let draft = asked.round.claim(TOKEN, self.here(state, at));
-                self.send(state, at, asked, draft, None, fate);
+                let draft = asked.round.claim(TOKEN, self.clocks(state, at));
+                self.send(state, at, asked, draft, None, fault);
                 Some(())
             }
             Call::Sent(..) => None,
@@ -79,14 +79,14 @@ impl Register {
         Some(())
     }
 
-    /// Without a `fate`, the client pauses once it has a value.
+    /// Without a `fault`, the client pauses once it has a value.
     fn perform(
         &self,
         state: &mut State,
         at: usize,
         mut asked: Asked,
         step: Step<u64>,
-        fate: Option<InjectedFault>,
+        fault: Option<InjectedFault>,
     ) -> Option<()> {
         match step {
             Step::Claim(_) => state.clients[at].call = Some(Call::Claim(Arc::new(asked))),
@@ -95,24 +95,24 @@ impl Register {
             Step::Read { opens, .. } => {
                 let known = self.read(state, at, opens);
                 let step = asked.round.read(&mut state.clients[at].name, known);
-                return self.perform(state, at, asked, step, fate);
+                return self.perform(state, at, asked, step, fault);
             }
             // A client has one call at a time, so none joins.
             Step::Pause(until) => {
                 let step = asked.round.resume(&[], Instant::ORIGIN, until);
-                return self.perform(state, at, asked, step, fate);
+                return self.perform(state, at, asked, step, fault);
             }
-            Step::Apply(known) if fate.is_none() => {
+            Step::Apply(known) if fault.is_none() => {
                 let call = Call::Read(Arc::new(asked), Arc::new(known), state.now);
                 state.clients[at].call = Some(call);
             }
             Step::Apply(known) => {
                 let step = self.apply(state, at, &mut asked, known);
-                return self.perform(state, at, asked, step, fate);
+                return self.perform(state, at, asked, step, fault);
             }
             Step::Write(mut draft, began) => {
                 let full_grant = self.extend_hand_off(state, at, &mut draft, began);
-                self.send(state, at, Arc::new(asked), draft, full_grant, fate?);
+                self.send(state, at, Arc::new(asked), draft, full_grant, fault?);
             }
             Step::Done(answers) => self.answered(state, at, asked.sent, &answers[0]),
             Step::Contended(_) | Step::Locked => self.failed(state, at, asked.sent),
@@ -127,8 +127,8 @@ impl Register {
         asked: &mut Asked,
         known: Known<u64>,
     ) -> Step<u64> {
-        let here = self.here(state, at);
-        let conditions = self.conditions(here.now);
+        let clocks = self.clocks(state, at);
+        let conditions = self.conditions(clocks.now);
         let round = &mut asked.round;
         // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
         let is_hint = round.source() == Source::Hinted;
@@ -136,14 +136,14 @@ impl Register {
         let is_held = |entry: &Entry| entry.members.iter().any(|it| it.expires > conditions.now);
         if is_entitled {
             let mut cache = state.clients[at].name.cache.clone();
-            state.starved |= is_held(&cache.observe(&known, here.now));
+            state.starved |= is_held(&cache.observe(&known, clocks.now));
         }
         let skips_write = |draft: &Draft<u64>| match self.mutant {
             Mutant::TrustsHints => is_hint,
             Mutant::PromisesUnwritten => draft.before == draft.entry,
             _ => false,
         };
-        let step = round.apply(&mut state.clients[at].name, known, 0, &conditions, here);
+        let step = round.apply(&mut state.clients[at].name, known, 0, &conditions, clocks);
         state.starved |= is_entitled && matches!(&step, Step::Write(it, _) if is_held(&it.before));
         match step {
             Step::Write(draft, _) if skips_write(&draft) => Step::Done(draft.answers),
@@ -158,10 +158,10 @@ impl Register {
         asked: Arc<Asked>,
         draft: Draft<u64>,
         full_grant: Option<FullGrant>,
-        fate: InjectedFault,
+        fault: InjectedFault,
     ) {
         let client = &mut state.clients[at];
-        if fate == InjectedFault::Heard {
+        if fault == InjectedFault::Heard {
             client.call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
             return;
         }
@@ -220,7 +220,7 @@ impl Register {
         }
     }
 
-    fn here(&self, state: &State, at: usize) -> LocalClocks {
+    fn clocks(&self, state: &State, at: usize) -> LocalClocks {
         LocalClocks {
             now: self.clock(state, at),
             moment: self.moment(state, at),

@@ -8,7 +8,7 @@ use leasehold_core::{
     round::{NameState, Round},
 };
 
-use super::{CLIENTS, TICK, Wish};
+use super::{CLIENTS, Intent, TICK};
 
 /// What the store has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -78,11 +78,11 @@ pub enum Stage {
 
 impl Stage {
     /// What a client can want here.
-    pub(super) const fn wishes(&self) -> &'static [Wish] {
+    pub(super) const fn intents(&self) -> &'static [Intent] {
         match self {
-            Self::Idle | Self::Asking(_) => &[Wish::Acquire],
-            Self::Confirming(..) => &[Wish::Renew],
-            Self::Holding(..) => &[Wish::Renew, Wish::Release],
+            Self::Idle | Self::Asking(_) => &[Intent::Acquire],
+            Self::Confirming(..) => &[Intent::Renew],
+            Self::Holding(..) => &[Intent::Renew, Intent::Release],
             Self::Over => &[],
         }
     }

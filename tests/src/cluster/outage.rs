@@ -120,7 +120,7 @@ pub async fn one_server_at_a_time_is_gone<C: Cluster>(site: &mut Site<C>) {
                 .acquire()
                 .await;
             assert!(tried.is_err(), "two hold");
-            let_go(other).await;
+            release(other).await;
             match fault {
                 "kill" => site.cluster.restart(gone),
                 "pause" => site.cluster.resume(gone),
@@ -133,12 +133,12 @@ pub async fn one_server_at_a_time_is_gone<C: Cluster>(site: &mut Site<C>) {
                 sleep(Duration::from_millis(100)).await;
             }
             guard.check().expect("well within its TTL");
-            let_go(guard).await;
+            release(guard).await;
             let next = site.spared_lock(name).with_wait(LONG).acquire().await;
             let next = next.expect("free");
             assert!(Some(next.fencing_token()) > last, "{fault} {gone}");
             last = Some(next.fencing_token());
-            let_go(next).await;
+            release(next).await;
         }
     }
     site.comes_free(name).await;
@@ -146,7 +146,7 @@ pub async fn one_server_at_a_time_is_gone<C: Cluster>(site: &mut Site<C>) {
 
 /// Releases. While the servers elect a leader the answer may not come in time: what was asked for
 /// is then done in the background.
-async fn let_go(guard: Guard) {
+async fn release(guard: Guard) {
     if let Err(error) = guard.release().await {
         let kind = error.kind();
         assert!(

@@ -308,7 +308,7 @@ impl Process {
         }
     }
 
-    pub(super) fn is_away(&self) -> bool {
+    pub(super) fn is_unavailable(&self) -> bool {
         Instant::now() < self.away_until
     }
 

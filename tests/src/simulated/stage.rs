@@ -269,7 +269,8 @@ fn dial(client: usize, host: Host, net: Arc<Net>) -> Dialed {
         if killed || cut_off && net.dice.chance(500) {
             std::future::pending::<()>().await;
         }
-        if cut_off || host.process().is_away() || net.roll(net.weather.faults().refused / 4) {
+        if cut_off || host.process().is_unavailable() || net.roll(net.weather.faults().refused / 4)
+        {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let (near, far) = tokio::io::duplex(1 << 20);

@@ -113,7 +113,7 @@ struct Call {
     /// How far the host's clock is behind, or the phase of its interval timer.
     skew: u32,
     length: u32,
-    fate: InjectedFault,
+    fault: InjectedFault,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -170,7 +170,7 @@ impl Schedule {
         };
         let from = Instant::now();
         sleep(self.period / 1000 * call.length).await;
-        match call.fate {
+        match call.fault {
             InjectedFault::Succeeds => run.finish(JobEnding::Succeeded).await.unwrap(),
             // To the store, a crash is a lease that is neither renewed nor released.
             InjectedFault::Crashes => drop(run.guard().hand_over().await.unwrap()),
@@ -189,7 +189,7 @@ impl Schedule {
             _ => None,
         });
         let runs: Vec<_> = runs.collect();
-        let counts = |run: &Call| !self.retry || run.fate == InjectedFault::Succeeds;
+        let counts = |run: &Call| !self.retry || run.fault == InjectedFault::Succeeds;
         for &(call, outcome) in log {
             let came = self.arrival(call);
             let mut others = runs.iter().filter(|(run, ..)| run.seed != call.seed);
@@ -277,7 +277,7 @@ async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
                     period,
                     skew: [0, below(20), below(tolerance)][below(3)] as u32,
                     length: lengths[below(lengths.len())],
-                    fate: [
+                    fault: [
                         InjectedFault::Succeeds,
                         InjectedFault::Fails,
                         InjectedFault::Crashes,
@@ -310,7 +310,7 @@ async fn play_unaligned(store: Store, seed: u64, retry: bool) {
                 period,
                 skew: (phase + below(10)) as u32,
                 length: [1, 1, 5, 100, 700, 990, 1800][below(7)],
-                fate: [
+                fault: [
                     InjectedFault::Succeeds,
                     InjectedFault::Fails,
                     InjectedFault::Crashes,

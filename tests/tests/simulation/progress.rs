@@ -6,7 +6,7 @@ use leasehold_testkit::progress::{self, Simulated, Symptom, Waiters};
 use leasehold_tests::{
     is_deep,
     ordered_queue::{Cluster, Etcd, ZooKeeper},
-    registered::{Archive, Profile},
+    sim_register::{Archive, Profile},
     simulated::{Shore, redlock::Quorum},
 };
 

@@ -5,8 +5,8 @@ use leasehold_testkit::{
     sim::{self, Mutant, Outcome, Plan},
 };
 use leasehold_tests::{
-    registered::{Profile, play},
     schedules::Simulated::Register,
+    sim_register::{Profile, play},
 };
 
 use super::seeds;

@@ -1,6 +1,6 @@
 //! Batches, lost commits, overflowing queues and backpressure, each under random faults.
 
-use leasehold_tests::{registered::Scenario, schedules::Simulated};
+use leasehold_tests::{schedules::Simulated, sim_register::Scenario};
 
 fn passes(scenario: Scenario) {
     let store = Simulated::Batched(scenario);

@@ -2,8 +2,8 @@
 
 use leasehold_testkit::spec::seeds;
 use leasehold_tests::{
-    registered::Archive,
     sequences::{simulate, suite},
+    sim_register::Archive,
 };
 
 #[test]

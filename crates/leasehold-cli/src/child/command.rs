@@ -76,7 +76,7 @@ struct Guard {
 
 /// What happened to a command.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum CommandEvent {
     /// It was stopped by a signal.
     Stopped(Signal),
     /// It ended a while ago, and these of its descendants are still there.
@@ -250,7 +250,7 @@ impl Command {
     /// # Cancel safety
     ///
     /// Safe: nothing is lost.
-    pub(crate) async fn news(&mut self) -> News {
+    pub(crate) async fn next_event(&mut self) -> CommandEvent {
         let Some(guard) = &mut self.guard else {
             self.deaths.recv().await;
             return self.look();
@@ -264,29 +264,29 @@ impl Command {
             Some(Report::Stopped(signal)) => stopped(signal),
             Some(Report::Ended(exit)) => {
                 self.exit = Some(exit);
-                News::Other
+                CommandEvent::Other
             }
             Some(Report::Terminating) => {
                 self.tree.expect_signal(Signal::SIGTERM);
-                News::Terminating
+                CommandEvent::Terminating
             }
-            Some(Report::Left(descendants)) => News::Left(descendants),
+            Some(Report::Left(descendants)) => CommandEvent::Left(descendants),
             Some(Report::OutOfReach(errno)) => {
-                News::OutOfReach(io::Error::from_raw_os_error(errno))
+                CommandEvent::OutOfReach(io::Error::from_raw_os_error(errno))
             }
             Some(Report::Signalled) => {
                 guard.unconfirmed.pop_front();
-                News::Other
+                CommandEvent::Other
             }
             Some(Report::Gone) => {
                 self.is_gone = true;
-                News::Other
+                CommandEvent::Other
             }
             Some(Report::Forked(leader) | Report::Began(leader)) => {
                 self.follow(leader);
-                News::Other
+                CommandEvent::Other
             }
-            Some(Report::Refused(_)) => News::Other,
+            Some(Report::Refused(_)) => CommandEvent::Other,
             None => self.take_over().await,
         }
     }
@@ -362,34 +362,34 @@ impl Command {
 
     /// The guard process has hung up without having said that all is over. What it watched over
     /// belongs to this process as soon as `wait` tells of its death.
-    async fn take_over(&mut self) -> News {
+    async fn take_over(&mut self) -> CommandEvent {
         self.look();
         if self.guard.as_ref().is_some_and(|guard| !guard.is_dead) {
             self.deaths.recv().await;
-            return News::Other;
+            return CommandEvent::Other;
         }
         let unconfirmed = self.guard.take().map(|guard| guard.unconfirmed);
         for (_, signal) in unconfirmed.into_iter().flatten() {
             let _ = self.tree.signal(signal);
         }
-        News::Unguarded
+        CommandEvent::Unguarded
     }
 
     /// Sees what happened to children: the guard process, the command once it belongs to this
     /// process, and orphans, of which process 1 gets those of others too.
-    fn look(&mut self) -> News {
-        let mut news = News::Other;
+    fn look(&mut self) -> CommandEvent {
+        let mut event = CommandEvent::Other;
         for (pid, status) in self.tree.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
                 guard.is_dead |= Exit::of(status).is_some();
             } else if Some(pid) == self.leader && self.exit.is_none() {
                 match status.stopping_signal() {
-                    Some(signal) => news = stopped(signal),
+                    Some(signal) => event = stopped(signal),
                     None => self.exit = Exit::of(status),
                 }
             }
         }
-        news
+        event
     }
 }
 
@@ -411,6 +411,6 @@ impl Guard {
     }
 }
 
-fn stopped(signal: i32) -> News {
-    Signal::try_from(signal).map_or(News::Other, News::Stopped)
+fn stopped(signal: i32) -> CommandEvent {
+    Signal::try_from(signal).map_or(CommandEvent::Other, CommandEvent::Stopped)
 }

@@ -5,7 +5,7 @@ use std::{ffi::OsString, time::Duration};
 use leasehold::{Client, Error, Loss, MultiGuard};
 
 use super::{
-    command::{Command, News, Ready},
+    command::{Command, CommandEvent, Ready},
     messages::GuardConfig,
     plan::Plan,
     terminal::Saved,
@@ -184,7 +184,7 @@ pub(super) struct Supervisor<'a> {
 enum Event {
     Signal(Received),
     Lost(Loss),
-    Command(News),
+    Command(CommandEvent),
     Look,
 }
 
@@ -206,14 +206,14 @@ impl Supervisor<'_> {
                         let _ = give_up(self.client, self.lease).await;
                     }
                 }
-                Event::Command(News::Stopped(signal)) => self.on_stop(signal),
-                Event::Command(News::Terminating) => {
+                Event::Command(CommandEvent::Stopped(signal)) => self.on_stop(signal),
+                Event::Command(CommandEvent::Terminating) => {
                     self.ending = self.ending.or(Some(CLOCK.now()))
                 }
-                Event::Command(News::Left(descendants)) => self.name(&descendants),
-                Event::Command(News::OutOfReach(error)) => self.say_unreachable(&error),
-                Event::Command(News::Unguarded) => self.on_guard_killed(),
-                Event::Command(News::Other) | Event::Look => {}
+                Event::Command(CommandEvent::Left(descendants)) => self.name(&descendants),
+                Event::Command(CommandEvent::OutOfReach(error)) => self.say_unreachable(&error),
+                Event::Command(CommandEvent::Unguarded) => self.on_guard_killed(),
+                Event::Command(CommandEvent::Other) | Event::Look => {}
             }
         }
     }
@@ -232,7 +232,7 @@ impl Supervisor<'_> {
             biased;
             signal = signals.next_for_command() => Event::Signal(signal),
             (_, loss) = lease.lost(), if lost.is_none() && !options.is_detached => Event::Lost(loss),
-            news = command.news() => Event::Command(news),
+            event = command.next_event() => Event::Command(event),
             () = clock.sleep_until(wake) => Event::Look,
         }
     }

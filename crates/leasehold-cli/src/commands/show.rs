@@ -89,7 +89,7 @@ pub(crate) fn text(
     }
     let waiter = |(place, waiter): (usize, &Waiting)| {
         let who = format!("{place}. {waiter}");
-        [who, wish(waiter.mode), owner(&waiter.value)]
+        [who, wanted_mode(waiter.mode), owner(&waiter.value)]
     };
     let waiters: Vec<_> = (1..).zip(&status.waiters).map(waiter).collect();
     if !waiters.is_empty() {
@@ -126,7 +126,7 @@ fn how(holders: &[Holder], job: Option<&JobRecord>) -> Option<String> {
 }
 
 /// What a waiter wants that does not want the name for itself.
-fn wish(mode: Mode) -> String {
+fn wanted_mode(mode: Mode) -> String {
     match mode {
         Mode::Read => "reading".into(),
         Mode::Permit { weight: 1, .. } => "a permit".into(),

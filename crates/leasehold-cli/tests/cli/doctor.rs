@@ -197,7 +197,7 @@ fn too_few_sentinels_are_found() {
 }
 
 #[test]
-fn a_store_that_is_away_is_a_finding() {
+fn an_unavailable_store_is_a_finding() {
     finds(
         &Store::at(&format!("redis://{}", refusing_address())),
         "connection",

@@ -121,7 +121,7 @@ fn programs_get_what_the_page_shows() {
 }
 
 #[test]
-fn a_store_that_is_away_is_told_by_healthz_and_the_page_lives_on() {
+fn an_unavailable_store_is_told_by_healthz_and_the_page_lives_on() {
     let mut server = leasehold_testkit::servers::RedisServer::start();
     let store = Store::at(&server.url());
     store.ask(["acquire", "j", "--ttl", "10m"]);

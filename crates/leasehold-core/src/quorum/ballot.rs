@@ -25,7 +25,7 @@ pub enum Move {
     Wait,
     /// Ask these nodes to raise their counters to this fencing token.
     Raise(FencingToken, Nodes),
-    /// The lock is had under this fencing token.
+    /// The lock is acquired under this fencing token.
     Hold(FencingToken),
     /// Release on **all** nodes; a new ballot needs a new owner.
     GiveUp(Defeat),
@@ -76,7 +76,7 @@ enum Phase {
 }
 
 impl Ballot {
-    /// A ballot among `size` nodes, of which those `absent` are not asked. A majority that is had
+    /// A ballot among `size` nodes, of which those `absent` are not asked. A majority that is reached
     /// only at `latest` or after it is too late.
     #[must_use]
     pub fn new(size: Size, absent: Nodes, latest: Instant) -> Self {

@@ -30,8 +30,8 @@ impl ObservedExpiries {
         let end = |owner: &Owner, token: u64, end: Instant, age: Age| {
             let write = value.stamps.get(owner).map(|it| it.write);
             let is_same = |it: &&ObservedExpiry| Some(it.write) == write && it.token == token;
-            let sight = self.0.get(owner).filter(is_same);
-            let known = sight.map_or(Instant::MAX, |it| it.until);
+            let expiry = self.0.get(owner).filter(is_same);
+            let known = expiry.map_or(Instant::MAX, |it| it.until);
             now.after((end - WRITTEN).saturating_sub(age.certain))
                 .min(known)
         };
@@ -49,9 +49,9 @@ impl ObservedExpiries {
             }
             it.expires = end(&it.owner, it.token.get(), it.expires, age);
             it.granted = now.before(WRITTEN - it.granted).before(age.certain);
-            let sight = self.0.get(&it.owner);
-            if let Some(sight) = sight.filter(|sight| sight.token == it.token.get()) {
-                it.granted = it.granted.min(sight.granted);
+            let expiry = self.0.get(&it.owner);
+            if let Some(expiry) = expiry.filter(|expiry| expiry.token == it.token.get()) {
+                it.granted = it.granted.min(expiry.granted);
             }
             it.hold_until = it.granted;
         }
@@ -66,22 +66,22 @@ impl ObservedExpiries {
     pub(super) fn remember(&mut self, value: &Value, entry: &Entry) {
         let write = |owner: &Owner| value.stamps.get(owner).map_or(value.write, |it| it.write);
         let members = entry.members.iter().map(|it| {
-            let sight = ObservedExpiry {
+            let expiry = ObservedExpiry {
                 write: write(&it.owner),
                 until: it.expires,
                 token: it.token.get(),
                 granted: it.granted,
             };
-            (it.owner.clone(), sight)
+            (it.owner.clone(), expiry)
         });
         let queue = entry.queue.iter().map(|it| {
-            let sight = ObservedExpiry {
+            let expiry = ObservedExpiry {
                 write: write(&it.owner),
                 until: it.alive_until,
                 token: 0,
                 granted: Instant::MAX,
             };
-            (it.owner.clone(), sight)
+            (it.owner.clone(), expiry)
         });
         self.0 = members.chain(queue).collect();
     }
@@ -93,6 +93,6 @@ impl ObservedExpiries {
 
     /// Whether all that held or waited is over.
     pub(super) fn are_over(&self, now: Instant) -> bool {
-        self.0.values().all(|sight| sight.until <= now)
+        self.0.values().all(|expiry| expiry.until <= now)
     }
 }

@@ -173,8 +173,13 @@ impl<V: Clone + PartialEq> NameCache<V> {
     }
 
     /// What `known` becomes by `commands`.
-    pub fn draft(&mut self, known: Known<V>, commands: &[Command], here: LocalClocks) -> Draft<V> {
-        self.draft_above(0, known, commands, here)
+    pub fn draft(
+        &mut self,
+        known: Known<V>,
+        commands: &[Command],
+        clocks: LocalClocks,
+    ) -> Draft<V> {
+        self.draft_above(0, known, commands, clocks)
     }
 
     /// The same on a store that may have lost grants with tokens up to `base`: every new holder
@@ -184,9 +189,9 @@ impl<V: Clone + PartialEq> NameCache<V> {
         base: u64,
         known: Known<V>,
         commands: &[Command],
-        here: LocalClocks,
+        clocks: LocalClocks,
     ) -> Draft<V> {
-        let before = self.observe(&known, here.now);
+        let before = self.observe(&known, clocks.now);
         let Known {
             version,
             value,
@@ -196,10 +201,10 @@ impl<V: Clone + PartialEq> NameCache<V> {
         let mut entry = before.clone();
         let mut counter = Counter::new(value.last_token.max(floor)).with_base(base);
         let mut turn = Turn {
-            now: here.now,
+            now: clocks.now,
             // A store that gives no numbers of its own begins with the time, as all stores do.
             wall_micros: if counter.last() == 0 {
-                here.moment.wall_micros
+                clocks.moment.wall_micros
             } else {
                 0
             },
@@ -225,11 +230,12 @@ impl<V: Clone + PartialEq> NameCache<V> {
         // An empty value was made for a grant that did not come: it goes.
         let is_blank = version.is_some() && value == Value::default();
         let has_notices = !promised.is_empty() || !notices.is_empty();
-        let is_same = before == entry || here.is_polled && is_much_like(&before, &entry, here.now);
-        let mut next = value.next((&before, &entry), &promised, here.now, here.write);
+        let is_same =
+            before == entry || clocks.is_polled && is_much_like(&before, &entry, clocks.now);
+        let mut next = value.next((&before, &entry), &promised, clocks.now, clocks.write);
         let is_witness = next.witness(&value, age.unwrap_or_default());
         answers.iter_mut().for_each(|it| mark_expired(it, &next));
-        (next.last_token, next.moment) = (counter.last(), here.moment);
+        (next.last_token, next.moment) = (counter.last(), clocks.moment);
         Draft {
             seen: version,
             value: next,

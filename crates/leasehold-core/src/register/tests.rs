@@ -281,7 +281,7 @@ fn a_waiter_hears_which_of_its_attempts_was_written() {
     let release = [Command::Release(owner(1), None)];
     let released = cache.draft(read(&queued, seconds(0)), &release, at(HERE, 3));
     assert!(
-        matches!(released.notices[0].news, NoticeKind::Granted { seq: 7, .. }),
+        matches!(released.notices[0].kind, NoticeKind::Granted { seq: 7, .. }),
         "{:?}",
         released.notices
     );
@@ -319,8 +319,8 @@ fn an_age_needs_clocks_that_agree() {
 
 /// Runs `command` on a server that has restored `draft`, after grants up to token 100 were lost.
 fn after_failover(draft: &Draft<u64>, command: Command) -> Draft<u64> {
-    let here = at(THERE, draft.value.write + 1);
-    NameCache::default().draft_above(100, read(draft, seconds(0)), &[command], here)
+    let clocks = at(THERE, draft.value.write + 1);
+    NameCache::default().draft_above(100, read(draft, seconds(0)), &[command], clocks)
 }
 
 fn tokens(draft: &Draft<u64>) -> Vec<u64> {

@@ -55,7 +55,7 @@ mod tests {
     use crate::{
         Mode, Ttl,
         register::{Command, Known, NameCache},
-        round::tests::{NOW, here, request},
+        round::tests::{NOW, clocks, request},
     };
 
     fn permit(number: u128) -> Request {
@@ -70,8 +70,8 @@ mod tests {
         brief.ttl = Ttl::from_millis(1000).unwrap();
         let (mut known, mut cache) = (Known::absent(), NameCache::default());
         let acquires = [brief, permit(2)].map(Command::Acquire);
-        known.value = cache.draft(known.clone(), &acquires, here()).value;
-        cache.draft(known, commands, here())
+        known.value = cache.draft(known.clone(), &acquires, clocks()).value;
+        cache.draft(known, commands, clocks())
     }
 
     #[test]

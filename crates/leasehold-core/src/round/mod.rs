@@ -149,10 +149,10 @@ impl<V: Clone + PartialEq> Round<V> {
     }
 
     /// The value that a claim creates if the store chooses `token`. A free name is always granted.
-    pub fn claim(&self, token: u64, here: LocalClocks) -> Draft<V> {
+    pub fn claim(&self, token: u64, clocks: LocalClocks) -> Draft<V> {
         let mut free = Known::absent();
         free.floor = token.saturating_sub(1);
-        NameCache::default().draft(free, &self.commands, here)
+        NameCache::default().draft(free, &self.commands, clocks)
     }
 
     /// A read or a claim has returned `known`.
@@ -173,7 +173,7 @@ impl<V: Clone + PartialEq> Round<V> {
         known: Known<V>,
         base: u64,
         conditions: &Conditions,
-        here: LocalClocks,
+        clocks: LocalClocks,
     ) -> Step<V> {
         let name = self.copy.as_mut().unwrap_or(name);
         self.retries.start(conditions.now);
@@ -182,7 +182,7 @@ impl<V: Clone + PartialEq> Round<V> {
             name.overtaken_at = Some(conditions.now);
         }
         let last_token = known.value.last_token;
-        let draft = name.draft(known, &self.commands, base, conditions, here);
+        let draft = name.draft(known, &self.commands, base, conditions, clocks);
         let asked_at = mem::replace(&mut self.stepped_at, conditions.now);
         if self.source == Source::Store {
             // A holder's renewal can cause one pause. After more, the contention is what to report.

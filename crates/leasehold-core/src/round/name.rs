@@ -48,32 +48,32 @@ impl<V: Clone + PartialEq> NameState<V> {
         commands: &[Command],
         base: u64,
         conditions: &Conditions,
-        mut here: LocalClocks,
+        mut clocks: LocalClocks,
     ) -> Draft<V> {
-        let now = here.now;
+        let now = clocks.now;
         let mut commands = Cow::Borrowed(commands);
         let stored = &known.value.entry;
         let observe = || self.cache.observe(&known, now);
-        let refused = (self.pacing).admit(stored, observe, &mut commands, conditions, &mut here);
+        let refused = (self.pacing).admit(stored, observe, &mut commands, conditions, &mut clocks);
         for &index in &refused {
             commands.to_mut()[index] = Command::EXPIRE;
         }
         // Only a draft tells who would have to queue, and behind whom.
         let spare =
-            (self.shedding.is_active(conditions.now)).then(|| (known.clone(), here.clone()));
+            (self.shedding.is_active(conditions.now)).then(|| (known.clone(), clocks.clone()));
         let is_fresh = known.age.is_some();
-        let mut draft = self.cache.draft_above(base, known, &commands, here);
+        let mut draft = self.cache.draft_above(base, known, &commands, clocks);
         if is_fresh {
             (self.shedding).observe(&draft.before.queue, &commands, now, conditions);
         }
         let mut shed = Vec::new();
-        if let Some((known, here)) = spare {
+        if let Some((known, clocks)) = spare {
             shed = self.shedding.shed(&draft, &commands, now, conditions);
             for &(index, _) in &shed {
                 commands.to_mut()[index] = Command::EXPIRE;
             }
             if !shed.is_empty() {
-                draft = self.cache.draft_above(base, known, &commands, here);
+                draft = self.cache.draft_above(base, known, &commands, clocks);
             }
         }
         if !refused.is_empty() || !shed.is_empty() {

@@ -74,9 +74,9 @@ impl QueuePacing {
         mut observe: impl FnMut() -> Entry,
         commands: &mut Cow<'_, [Command]>,
         conditions: &Conditions,
-        here: &mut LocalClocks,
+        clocks: &mut LocalClocks,
     ) -> Vec<usize> {
-        here.is_polled |= conditions.latency > SLOW;
+        clocks.is_polled |= conditions.latency > SLOW;
         if conditions.last_latency > SLOW {
             add_transit_time(commands.to_mut(), conditions.last_latency);
         }
@@ -87,13 +87,13 @@ impl QueuePacing {
         };
         let mut refused = Vec::new();
         if !stored.members.is_empty() && commands.iter().any(is_waiter) {
-            refused = self.pace(stored, &mut observe, commands.to_mut(), conditions, here);
+            refused = self.pace(stored, &mut observe, commands.to_mut(), conditions, clocks);
         }
         // A value that grew too large to be written would stop all renewals.
         let limit = conditions.max_value_bytes;
         let lines = stored.members.len() + stored.queue.len() + commands.len();
         if lines * (Owner::MAX_BYTES + LINE) > limit / 2 {
-            refused.extend(over_capacity(limit, &observe(), commands, here.now));
+            refused.extend(over_capacity(limit, &observe(), commands, clocks.now));
         }
         refused
     }
@@ -105,9 +105,9 @@ impl QueuePacing {
         observe: impl FnOnce() -> Entry,
         commands: &mut [Command],
         conditions: &Conditions,
-        here: &mut LocalClocks,
+        clocks: &mut LocalClocks,
     ) -> Vec<usize> {
-        let now = here.now;
+        let now = clocks.now;
         self.record(stored, commands, now);
         let has_churn = self.withdrawn_at.is_some_and(|it| now - it < CHURN);
         let is_queued =
@@ -134,7 +134,7 @@ impl QueuePacing {
                 }
                 continue;
             };
-            let margins = self.margins(wait.patience, entry.queue.len(), pause, here.write);
+            let margins = self.margins(wait.patience, entry.queue.len(), pause, clocks.write);
             let Some((enough, longer)) = margins else {
                 continue;
             };
@@ -142,7 +142,7 @@ impl QueuePacing {
             let outlasts_wait = left > (wait.give_up - conditions.now).saturating_add(LATE_EXIT);
             if left >= enough || outlasts_wait {
                 // A heartbeat that changes nothing is not written.
-                (wait.patience, here.is_polled) = (left, true);
+                (wait.patience, clocks.is_polled) = (left, true);
             } else {
                 wait.patience = longer;
             }

@@ -19,7 +19,7 @@ const fn read(at: Option<Instant>, opens: bool) -> Step<u64> {
     Step::Read { at, opens }
 }
 
-pub(super) fn here() -> LocalClocks {
+pub(super) fn clocks() -> LocalClocks {
     LocalClocks {
         now: NOW,
         moment: Moment::default(),
@@ -52,7 +52,7 @@ fn begin(name: &mut NameState<u64>, command: Command) -> (Round<u64>, Step<u64>)
 fn holder() -> (NameState<u64>, Known<u64>) {
     let mut name = NameState::default();
     let (round, _) = begin(&mut name, Command::Acquire(request(1)));
-    let draft = round.claim(7, here());
+    let draft = round.claim(7, clocks());
     name.claimed(&draft, 1);
     let stored = Known {
         version: Some(1),
@@ -66,7 +66,7 @@ fn apply(round: &mut Round<u64>, name: &mut NameState<u64>, step: Step<u64>) -> 
     let Step::Apply(known) = step else {
         panic!("{step:?}")
     };
-    round.apply(name, known, 0, &POSTGRES, here())
+    round.apply(name, known, 0, &POSTGRES, clocks())
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn only_a_value_from_the_store_mints_a_token() {
         let (mut name, stored) = holder();
         let mut waiter = request(2);
         waiter.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
-        let queued = name.draft(stored, &[Command::Acquire(waiter)], 0, &POSTGRES, here());
+        let queued = name.draft(stored, &[Command::Acquire(waiter)], 0, &POSTGRES, clocks());
         name.wrote(&queued, Some(2), false);
         let stored = Known {
             version: Some(2),

@@ -21,38 +21,38 @@ use crate::history::{Answer, Message, Record, Wait, What};
 const LATER: Duration = Duration::from_millis(1);
 
 pub(super) fn replay(records: &[Record], found: &mut Vec<Violation>) {
-    let mut pursuits: BTreeMap<(&str, u64), Option<Pursuit<'_>>> = BTreeMap::new();
+    let mut acquisitions: BTreeMap<(&str, u64), Option<Replayed<'_>>> = BTreeMap::new();
     for record in records {
         let key = (record.process.as_str(), record.op);
         match &record.what {
             What::Asked { renewed, .. } => {
-                pursuits.insert(key, Some(Pursuit::new(*renewed)));
+                acquisitions.insert(key, Some(Replayed::new(*renewed)));
             }
             // The session is over on which all leases of all clients hang.
             What::Ended if record.process == "-" => {
-                for pursuit in pursuits.values_mut().flatten() {
-                    pursuit.end();
+                for replayed in acquisitions.values_mut().flatten() {
+                    replayed.end();
                 }
             }
             _ => {}
         }
-        let Some(pursuit) = pursuits.get_mut(&key) else {
+        let Some(replayed) = acquisitions.get_mut(&key) else {
             continue;
         };
-        let step = pursuit.as_mut().map(|it| it.step(record));
+        let step = replayed.as_mut().map(|it| it.step(record));
         if let Some(Err(wrong)) = step {
             found.push(Violation {
                 check: Check::Client,
                 seen: format!("{wrong}: {record:?}"),
             });
             // What comes later is wrong because this is.
-            *pursuit = None;
+            *replayed = None;
         }
     }
 }
 
 /// One acquisition and what comes of it.
-struct Pursuit<'a> {
+struct Replayed<'a> {
     renew: Renew,
     asking: Option<Asking<'a>>,
     /// What the machine answers to pushes, which are heeded now or later.
@@ -76,7 +76,7 @@ struct Asking<'a> {
 
 type Step = Result<(), &'static str>;
 
-impl<'a> Pursuit<'a> {
+impl<'a> Replayed<'a> {
     fn new(renewed: bool) -> Self {
         Self {
             renew: if renewed {

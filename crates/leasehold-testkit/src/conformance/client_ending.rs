@@ -167,7 +167,7 @@ pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
 }
 
 /// Who adopted a lease is told to let go as one that acquired it: long before the next renewal.
-pub async fn b02_an_adopted_guard_is_told_to_let_go(store: &Store) {
+pub async fn b02_an_adopted_guard_is_told_to_release(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let (detach, asks) = (
         one.capabilities().detach,

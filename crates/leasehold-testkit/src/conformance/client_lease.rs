@@ -102,7 +102,7 @@ pub async fn b03_an_extension_lengthens_and_never_shortens(store: &Store) {
 }
 
 /// A holder that was put out by force is told at once, and stays out.
-pub async fn b02_a_holder_put_out_by_force_stays_out(store: &Store) {
+pub async fn b02_a_force_released_holder_stays_out(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let guard = take(&one, "forced").await;
     let owner = guard.owner().clone();
@@ -129,7 +129,7 @@ pub async fn b02_a_holder_put_out_by_force_stays_out(store: &Store) {
 
 /// A holder that is asked to let go counts as lost, and nobody else holds until it has let go.
 /// Where a store cannot tell it, nothing happens to it.
-pub async fn b02_who_is_asked_to_let_go_keeps_the_others_out_until_it_has(store: &Store) {
+pub async fn b02_who_is_asked_to_release_keeps_the_others_out_until_it_has(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let guard = take(&one, "asked").await;
     let owner = guard.owner().to_string();

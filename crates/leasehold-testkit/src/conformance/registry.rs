@@ -149,8 +149,8 @@ register! {
         b09_nothing_renews_after_the_release
         b01_a_lease_that_is_not_renewed_is_lost
         b03_an_extension_lengthens_and_never_shortens
-        b02_a_holder_put_out_by_force_stays_out
-        b02_who_is_asked_to_let_go_keeps_the_others_out_until_it_has
+        b02_a_force_released_holder_stays_out
+        b02_who_is_asked_to_release_keeps_the_others_out_until_it_has
         b07_validity_is_less_than_what_the_store_keeps
     }
     client_ending {
@@ -162,7 +162,7 @@ register! {
         a_shutdown_releases_everything
         a_lease_is_handed_over_as_text
         b02_a_lease_that_ended_is_not_adopted
-        b02_an_adopted_guard_is_told_to_let_go
+        b02_an_adopted_guard_is_told_to_release
         a_lease_is_renewed_and_released_where_it_is
         a_minimum_hold_outlasts_the_release
     }

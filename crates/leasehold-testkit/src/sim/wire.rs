@@ -67,7 +67,7 @@ impl Wire {
         }
     }
 
-    fn fate(&self) -> InjectedFault {
+    fn fault(&self) -> InjectedFault {
         let (weather, dice) = (&self.weather, &self.dice);
         let faults = weather.faults();
         let cut_off = weather.is_cut_off(self.client);
@@ -120,20 +120,20 @@ impl Wire {
         if self.lives.is_killed(self.client) {
             return std::future::pending().await;
         }
-        let fate = self.fate();
-        if fate.refused {
-            sleep(fate.there).await;
+        let fault = self.fault();
+        if fault.refused {
+            sleep(fault.there).await;
             return Err(Failure::unavailable("refused by the simulation"));
         }
         let (sender, answer) = oneshot::channel();
-        if !fate.request_lost {
-            let due = self.due(owners, fate.there);
-            let (store, repeated) = (self.store.clone(), fate.repeated.filter(|_| again));
+        if !fault.request_lost {
+            let due = self.due(owners, fault.there);
+            let (store, repeated) = (self.store.clone(), fault.repeated.filter(|_| again));
             let executed = async move {
                 sleep_until(due).await;
                 let answer = call.execute(&store).await;
-                sleep(fate.back).await;
-                if !fate.reply_lost {
+                sleep(fault.back).await;
+                if !fault.reply_lost {
                     let _ = sender.send(answer);
                 }
                 if let Some(pause) = repeated {
@@ -145,9 +145,9 @@ impl Wire {
         }
         match answer.await {
             Ok(answer) => Ok(answer),
-            Err(_) if fate.silent => std::future::pending().await,
+            Err(_) if fault.silent => std::future::pending().await,
             Err(_) => {
-                sleep(fate.back).await;
+                sleep(fault.back).await;
                 Err(Failure::no_answer("cut off by the simulation"))
             }
         }

@@ -76,7 +76,7 @@ async fn a_suspended_holder_knows_at_the_first_look() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_puts_the_holder_out() {
+async fn an_operator_force_releases_the_holder() {
     let memory = Memory::new();
     let client = client(&memory);
     let guard = client.lock("job").acquire().await.expect("free");

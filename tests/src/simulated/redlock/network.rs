@@ -127,7 +127,7 @@ impl State {
         to_client: mpsc::UnboundedSender<Vec<u8>>,
     ) -> io::Result<Id> {
         let mut process = self.nodes[node].host.process();
-        if process.is_away() || self.killed.contains(&client) {
+        if process.is_unavailable() || self.killed.contains(&client) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let (outbox, from_node) = mpsc::unbounded_channel();

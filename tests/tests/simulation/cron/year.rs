@@ -53,7 +53,7 @@ struct Call {
     /// How far that is behind the true time.
     behind: Duration,
     length: Duration,
-    fate: InjectedFault,
+    fault: InjectedFault,
     /// The host has not switched to the cron schedule yet.
     period: Option<Duration>,
 }
@@ -127,7 +127,7 @@ impl Crontab {
             length: overrun
                 .filter(|_| below(30) == 0)
                 .unwrap_or(SECOND + part(self.ttl / 4)),
-            fate: match below(12) {
+            fault: match below(12) {
                 0 => InjectedFault::Fails,
                 1 => InjectedFault::Crashes,
                 2 => InjectedFault::CrashesEarly(i64::from(1 + below(4))),
@@ -141,7 +141,7 @@ impl Crontab {
     async fn call(self: Arc<Self>, call: Call, occurrence: Occurrence) -> (Call, Outcome) {
         self.fleet.sleep_until(call.at + call.behind).await;
         let process = self.fleet.process(call.at);
-        if let InjectedFault::CrashesEarly(requests) = call.fate {
+        if let InjectedFault::CrashesEarly(requests) = call.fault {
             process.crash_after(requests);
         }
         let lock = process.client.lock("job").with_ttl(self.ttl);
@@ -156,7 +156,7 @@ impl Crontab {
             Err(error) if error.kind() == ErrorKind::Busy => return (call, Outcome::Blocked),
             Err(error) => panic!("{call:?}: {error}"),
         };
-        if matches!(call.fate, InjectedFault::CrashesEarly(_)) {
+        if matches!(call.fault, InjectedFault::CrashesEarly(_)) {
             process.crash_after(0);
             return (call, Outcome::Died);
         }
@@ -172,14 +172,14 @@ impl Crontab {
         let alert = tokio::spawn(Arc::clone(&self).alert(from));
         sleep(call.length).await;
         let to = self.fleet.now();
-        match call.fate {
+        match call.fault {
             InjectedFault::Succeeds => run.set_ending(JobEnding::Succeeded),
             InjectedFault::Crashes => process.crash_after(0),
             _ => {}
         }
         assert_eq!(
             run.finish(JobEnding::Failed(None)).await.is_err(),
-            call.fate == InjectedFault::Crashes
+            call.fault == InjectedFault::Crashes
         );
         let alert = alert.await.unwrap();
         (call, Outcome::Ran { from, to, alert })
@@ -247,7 +247,7 @@ impl Crontab {
             if earlier.clone().any(|it| it.to > run.from) {
                 return Err("two runs overlap");
             }
-            let counts = |it: &Run| !self.options.retry || it.fate == InjectedFault::Succeeds;
+            let counts = |it: &Run| !self.options.retry || it.fault == InjectedFault::Succeeds;
             if earlier.any(|it| it.occurrence == *occurrence && counts(it)) {
                 return Err("an occurrence ran twice");
             }
@@ -260,7 +260,7 @@ impl Crontab {
             let is_hurried = span(call.at, occurrence.deadline) < self.ttl + self.skew;
             let lingers = if is_hurried { DAY * 99 } else { Duration::ZERO };
             let ends = |run: &Run| {
-                if run.fate == InjectedFault::Crashes {
+                if run.fault == InjectedFault::Crashes {
                     run.to + lingers
                 } else {
                     run.to
@@ -272,7 +272,7 @@ impl Crontab {
                         || has_died
                         || own().any(|it| {
                             !self.options.retry
-                                || it.fate == InjectedFault::Succeeds
+                                || it.fault == InjectedFault::Succeeds
                                 || ends(it) + SECOND >= came
                         })
                 }
@@ -300,7 +300,7 @@ impl Crontab {
         runs: &[Run],
     ) -> Result<bool, &'static str> {
         let is_changing = |run: &Run| {
-            let unsure = if run.fate == InjectedFault::Crashes {
+            let unsure = if run.fault == InjectedFault::Crashes {
                 self.ttl
             } else {
                 Duration::ZERO
@@ -326,7 +326,7 @@ impl Crontab {
             true if at <= due.deadline || is_started => Err("a false overdue alert"),
             false if is_missed => Err("a miss is not reported"),
             _ if finished
-                .is_some_and(|it| record.has_failed() != (it.fate != InjectedFault::Succeeds)) =>
+                .is_some_and(|it| record.has_failed() != (it.fault != InjectedFault::Succeeds)) =>
             {
                 Err("the record is wrong about the last result")
             }
@@ -340,7 +340,7 @@ struct Run {
     occurrence: Occurrence,
     from: SystemTime,
     to: SystemTime,
-    fate: InjectedFault,
+    fault: InjectedFault,
     alert: Option<JobMiss>,
 }
 
@@ -353,7 +353,7 @@ impl Round {
                     occurrence: self.occurrence,
                     from,
                     to,
-                    fate: call.fate,
+                    fault: call.fault,
                     alert,
                 }),
                 _ => None,

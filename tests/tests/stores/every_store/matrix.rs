@@ -59,7 +59,7 @@ async fn fail_step(site: &Site, operation: Operation, fault: Fault, step: usize)
     case.run().await;
     let was_hit = proxies.iter().any(Proxy::was_hit);
     proxies.iter().for_each(Proxy::recover);
-    case.let_go();
+    case.release_all();
     // A late request does most harm after the client has cleaned up. But the cleanup may have to
     // wait for it, if it is part of a transaction.
     let mut cleanup = tokio::spawn(async move { client.shutdown(SOON).await });
@@ -98,7 +98,7 @@ pub(super) async fn unanswered_write(site: Site, operation: Operation) {
     proxies.iter().for_each(|it| it.swallow_replies_to(LABEL));
     case.run().await;
     proxies.iter().for_each(Proxy::recover);
-    case.let_go();
+    case.release_all();
     case.assert_clean().await;
 }
 
@@ -137,7 +137,7 @@ async fn run(cases: Vec<Case>, may_succeed: &'static [Operation]) -> Vec<Case> {
     let run = |mut case: Case| async move {
         let is_right = !case.run().await || may_succeed.contains(&case.operation);
         assert!(is_right, "{}: succeeded during an outage", case.name);
-        case.let_go();
+        case.release_all();
         case
     };
     JoinSet::from_iter(cases.into_iter().map(run))

@@ -172,7 +172,7 @@ impl Case {
     }
 
     /// Drops the guards, which releases them in the background.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn release_all(&mut self) {
         self.guards.clear();
     }
 

@@ -84,13 +84,13 @@ impl Fixture {
     }
 
     /// What their library answers to the release of what it took last.
-    pub(crate) fn they_let_go(&mut self) -> String {
+    pub(crate) fn release_theirs(&mut self) -> String {
         self.driver.tell("release");
         self.driver.line()
     }
 
     pub(crate) fn they_release(&mut self) {
-        assert_eq!(self.they_let_go(), "released", "{}", self.library);
+        assert_eq!(self.release_theirs(), "released", "{}", self.library);
     }
 
     /// What each server has under the lock's key, as a string, a hash or a sorted set.

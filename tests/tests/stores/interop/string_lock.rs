@@ -86,7 +86,7 @@ async fn their_end_is_noticed(fixture: &mut Fixture) {
     assert!(tried.elapsed() >= ttl - Duration::from_millis(10));
     // Their release comes too late, whatever they say of it, and does us no harm.
     let stored = fixture.settled("end").await;
-    fixture.they_let_go();
+    fixture.release_theirs();
     assert_eq!(fixture.stored("end"), stored);
     guard.check().unwrap();
     fixture.we_release(guard).await;

@@ -28,7 +28,7 @@ const JITTER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Board {
     known: Mutex<Known>,
-    news: broadcast::Sender<Arc<str>>,
+    updates: broadcast::Sender<Arc<str>>,
     about: Map<String, Value>,
 }
 
@@ -68,7 +68,7 @@ impl Board {
                 history: History::default(),
                 metrics: Metrics::default(),
             }),
-            news: broadcast::Sender::new(BEHIND),
+            updates: broadcast::Sender::new(BEHIND),
             about,
         }
     }
@@ -143,11 +143,11 @@ impl Board {
     /// Everything as it is now, and what is told from then on.
     pub(super) fn listen(&self) -> (String, broadcast::Receiver<Arc<str>>) {
         let known = self.known();
-        let news = self.news.subscribe();
+        let updates = self.updates.subscribe();
         let mut all = self.about.clone();
         all.insert("all".into(), true.into());
         all.insert("locks".into(), known.objects());
-        (known.dated(all.into()).to_string(), news)
+        (known.dated(all.into()).to_string(), updates)
     }
 
     /// All locks, as `leasehold list --json` has them.
@@ -204,9 +204,9 @@ impl Board {
         self.known().trouble.clone()
     }
 
-    fn tell(&self, news: &Value) {
+    fn tell(&self, update: &Value) {
         // Nobody may be listening.
-        let _ = self.news.send(news.to_string().into());
+        let _ = self.updates.send(update.to_string().into());
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

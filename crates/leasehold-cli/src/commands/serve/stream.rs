@@ -25,14 +25,14 @@ pub(super) fn respond(board: Arc<Board>) -> Response {
     let (events, told) = mpsc::channel(1);
     tokio::spawn(async move {
         'anew: loop {
-            let (all, mut news) = board.listen();
+            let (all, mut updates) = board.listen();
             if events.send(Event::default().data(all)).await.is_err() {
                 return;
             }
             loop {
                 let event = tokio::select! { biased;
                     () = events.closed() => return,
-                    event = news.recv() => event,
+                    event = updates.recv() => event,
                 };
                 match event {
                     Ok(text) => {

@@ -12,11 +12,11 @@ use crate::{
 
 /// Prints what happens until nobody reads it any more.
 pub(super) async fn run(mut reader: Reader, reporter: &Reporter) -> Result<Exit, Problem> {
-    let (mut is_away, mut is_slow) = (false, false);
+    let (mut is_unavailable, mut is_slow) = (false, false);
     loop {
         let lines: String = match reader.look().await {
             Ok(look) => {
-                if std::mem::take(&mut is_away) {
+                if std::mem::take(&mut is_unavailable) {
                     reporter.say(Level::Note, "the store is available again");
                 }
                 let was_slow = std::mem::replace(&mut is_slow, look.slow.is_some());
@@ -26,7 +26,7 @@ pub(super) async fn run(mut reader: Reader, reporter: &Reporter) -> Result<Exit,
                 look.changes.iter().map(line).collect()
             }
             Err(error) => {
-                if !std::mem::replace(&mut is_away, true) {
+                if !std::mem::replace(&mut is_unavailable, true) {
                     reporter.say(Level::Warning, error.to_string());
                 }
                 continue;

@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use leasehold::{Client, Holder};
 use tokio::sync::mpsc;
 
-use super::table::{Table, Wish};
+use super::table::{KeyAction, Table};
 use crate::{
     commands::eviction,
     exit::{Exit, Problem},
@@ -21,7 +21,7 @@ pub(super) async fn run(reader: Reader, client: Client, store: &Store) -> Result
     let refused = |error: io::Error| Problem::usage(format!("cannot use the terminal: {error}"));
     let mut table = Table::new(store);
     let mut looks = reader.start();
-    let (news, mut heard) = mpsc::unbounded_channel::<String>();
+    let (messages, mut heard) = mpsc::unbounded_channel::<String>();
     let clock = client.clock();
     let (screen, mut keys) = Screen::open().map_err(refused)?;
     loop {
@@ -32,10 +32,10 @@ pub(super) async fn run(reader: Reader, client: Client, store: &Store) -> Result
             .map_err(refused)?;
         tokio::select! { biased;
             key = keys.recv() => match table.press(key.unwrap_or(Key::Escape)) {
-                Wish::Nothing => {}
-                Wish::Quit => return Ok(Exit::YES),
-                Wish::End(name, holder) => {
-                    tokio::spawn(end(client.clone(), name, holder, news.clone()));
+                KeyAction::Nothing => {}
+                KeyAction::Quit => return Ok(Exit::YES),
+                KeyAction::End(name, holder) => {
+                    tokio::spawn(end(client.clone(), name, holder, messages.clone()));
                 }
             },
             Some(text) = heard.recv() => table.tell(text),
@@ -46,8 +46,13 @@ pub(super) async fn run(reader: Reader, client: Client, store: &Store) -> Result
 }
 
 /// Ends the lease of `holder`, and tells what comes of it.
-async fn end(client: Client, name: String, holder: Holder, news: mpsc::UnboundedSender<String>) {
-    let say = |text| drop(news.send(text));
+async fn end(
+    client: Client,
+    name: String,
+    holder: Holder,
+    messages: mpsc::UnboundedSender<String>,
+) {
+    let say = |text| drop(messages.send(text));
     let meanwhile = |_, text| say(text);
     let ended = eviction::evict(&client, &name, &holder, &meanwhile).await;
     say(match ended {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How many lines at the bottom say what happened last.
-const NEWS: usize = 4;
+const MESSAGES: usize = 4;
 
 const REVERSE: &str = "\x1b[7m";
 const BOLD: &str = "\x1b[1m";
@@ -29,7 +29,7 @@ pub(super) struct Table<'a> {
     jobs: Vec<JobRecord>,
     /// Why the store does not answer.
     trouble: Option<String>,
-    news: VecDeque<String>,
+    messages: VecDeque<String>,
     order: Order,
     filter: String,
     /// The line that keys are about, wherever it moves: a name and an owner.
@@ -42,7 +42,7 @@ pub(super) struct Table<'a> {
 
 /// What is to be done after a key.
 #[derive(Debug)]
-pub(super) enum Wish {
+pub(super) enum KeyAction {
     Nothing,
     Quit,
     /// End this holder's lease of that name.
@@ -82,7 +82,7 @@ impl<'a> Table<'a> {
             locks: Vec::new(),
             jobs: Vec::new(),
             trouble: None,
-            news: VecDeque::new(),
+            messages: VecDeque::new(),
             order: Order::Name,
             filter: String::new(),
             chosen: (String::new(), String::new()),
@@ -120,18 +120,18 @@ impl<'a> Table<'a> {
     /// Shows a line of news.
     pub(super) fn tell(&mut self, text: String) {
         let now = time::wall().time_of_day();
-        self.news.push_back(format!("{now}  {text}"));
-        if self.news.len() > NEWS {
-            self.news.pop_front();
+        self.messages.push_back(format!("{now}  {text}"));
+        if self.messages.len() > MESSAGES {
+            self.messages.pop_front();
         }
     }
 
     /// What a key does.
-    pub(super) fn press(&mut self, key: Key) -> Wish {
+    pub(super) fn press(&mut self, key: Key) -> KeyAction {
         if let Some((name, holder)) = self.asked.take() {
             return match key {
-                Key::Char('y') => Wish::End(name, holder),
-                _ => Wish::Nothing,
+                Key::Char('y') => KeyAction::End(name, holder),
+                _ => KeyAction::Nothing,
             };
         }
         match (self.mode, key) {
@@ -158,15 +158,15 @@ impl<'a> Table<'a> {
             }
             (Mode::All, Key::Char('/')) => self.mode = Mode::Filter,
             (Mode::All, Key::Char('s')) => self.order = self.order.next(),
-            (Mode::All, Key::Escape | Key::Char('q')) => return Wish::Quit,
+            (Mode::All, Key::Escape | Key::Char('q')) => return KeyAction::Quit,
             _ => {}
         }
-        Wish::Nothing
+        KeyAction::Nothing
     }
 
     /// The lines of the screen, none longer than its `width`.
     pub(super) fn lines(&mut self, (height, width): (usize, usize), now: Instant) -> Vec<String> {
-        let room = height.saturating_sub(5 + NEWS).max(1);
+        let room = height.saturating_sub(5 + MESSAGES).max(1);
         self.page = room;
         let mut lines = vec![fit(&self.head(), width), String::new()];
         if self.mode == Mode::One {
@@ -180,7 +180,7 @@ impl<'a> Table<'a> {
             lines.extend(self.rows_on_screen(room, width, now));
         }
         lines.resize(room + 4, String::new());
-        lines.extend(self.news.iter().map(|line| fit(line, width)));
+        lines.extend(self.messages.iter().map(|line| fit(line, width)));
         lines.resize(height.saturating_sub(1), String::new());
         lines.push(fit(&self.foot(), width));
         lines

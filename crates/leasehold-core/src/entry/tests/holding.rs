@@ -186,13 +186,13 @@ fn a_renewal_never_shortens() {
 }
 
 #[test]
-fn who_is_asked_to_let_go_is_told_and_holds_on() {
+fn who_is_asked_to_release_is_told_and_holds_on() {
     let mut world = World::new();
     world.take(1, Mode::Exclusive);
     assert!(!world.ask_to_go(2));
     assert!(world.ask_to_go(1));
     assert_eq!(world.notices.len(), 1);
-    assert_eq!(world.notices[0].news, NoticeKind::Revoked);
+    assert_eq!(world.notices[0].kind, NoticeKind::Revoked);
     assert_eq!(world.holders(), [owner(1)]);
 }
 
@@ -205,7 +205,7 @@ fn force_ends_the_observed_lease_only_and_tells_its_holder() {
     assert!(world.force_release(1));
     assert_eq!(world.notices.len(), 1);
     assert_eq!(world.notices[0].owner, owner(1));
-    assert_eq!(world.notices[0].news, NoticeKind::Revoked);
+    assert_eq!(world.notices[0].kind, NoticeKind::Revoked);
     assert_eq!(world.holders(), [owner(2)]);
     assert!(!world.force_release(1));
 }

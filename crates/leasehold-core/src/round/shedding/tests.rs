@@ -6,7 +6,7 @@ use crate::{
     register::{Answer, Known, LocalClocks, NameCache},
     round::{
         NameState,
-        tests::{NOW, POSTGRES, here, request},
+        tests::{NOW, POSTGRES, clocks, request},
     },
 };
 
@@ -73,7 +73,7 @@ impl Scene {
         let mut commands = Vec::from([Command::Acquire(holder)]);
         commands.extend((100..120).map(|it| rival(it, mode, patience)));
         let mut stored = Known::absent();
-        stored.value = (NameCache::default().draft(stored.clone(), &commands, here())).value;
+        stored.value = (NameCache::default().draft(stored.clone(), &commands, clocks())).value;
         let (name, now) = (NameState::default(), NOW);
         Self { name, stored, now }
     }
@@ -102,8 +102,8 @@ impl Scene {
             write_latency: WRITE,
             ..POSTGRES
         };
-        let here = LocalClocks { now, ..here() };
-        let draft = (self.name).draft(self.stored.clone(), commands, 0, &conditions, here);
+        let clocks = LocalClocks { now, ..clocks() };
+        let draft = (self.name).draft(self.stored.clone(), commands, 0, &conditions, clocks);
         self.stored.value = draft.value;
         let is_shed =
             matches!(draft.answers.last(), Some(Answer::Attempt(Attempt::Busy(it))) if it.is_shed);

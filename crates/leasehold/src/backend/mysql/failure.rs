@@ -209,6 +209,6 @@ pub(super) fn grants(database: &str, account: &str) -> String {
     let grant = |table| {
         format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {database}.{table} TO {user}@{host};")
     };
-    let (locks, news) = (grant("leasehold_locks"), grant("leasehold_news"));
-    format!("ask an administrator to run: {locks} {news}")
+    let (locks, notifications) = (grant("leasehold_locks"), grant("leasehold_news"));
+    format!("ask an administrator to run: {locks} {notifications}")
 }

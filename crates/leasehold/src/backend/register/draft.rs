@@ -80,7 +80,8 @@ impl<R: Register> Shared<R> {
         let mut known = self.parse(found)?;
         // Only an acquisition creates a value.
         if self.register.keeps_free_values() && (opens || known.version.is_some()) {
-            self.history.check(name, expected, &mut known, &self.here());
+            self.history
+                .check(name, expected, &mut known, &self.clocks());
         }
         Ok((known, age))
     }
@@ -180,7 +181,7 @@ impl<R: Register> Shared<R> {
     }
 
     /// The place and moment of a new write.
-    pub(super) fn here(&self) -> LocalClocks {
+    pub(super) fn clocks(&self) -> LocalClocks {
         LocalClocks {
             now: self.now(),
             moment: self.moment(),

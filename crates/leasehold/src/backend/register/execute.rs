@@ -66,9 +66,9 @@ impl<R: Register> Shared<R> {
                 }
                 Step::Apply(known) => {
                     self.observe_holds(name, &known);
-                    let (conditions, here) = (self.conditions(), self.here());
+                    let (conditions, clocks) = (self.conditions(), self.clocks());
                     let base = self.base(&known);
-                    (self.names).at(name, |it| round.apply(it, known, base, &conditions, here))
+                    (self.names).at(name, |it| round.apply(it, known, base, &conditions, clocks))
                 }
                 Step::Write(draft, began) => {
                     self.note_silence(&draft, &round.commands);
@@ -105,9 +105,9 @@ impl<R: Register> Shared<R> {
         round: &mut Round<R::Version>,
         deadline: Instant,
     ) -> Result<Step<R::Version>, Failure> {
-        let here = self.here();
+        let clocks = self.clocks();
         let stand_in = FencingToken::MAX.get();
-        let text = wire::to_text(&round.claim(stand_in, here.clone()).value);
+        let text = wire::to_text(&round.claim(stand_in, clocks.clone()).value);
         let claim = Claim {
             key: &self.key(name),
             text: &text.replace(&format!(" {stand_in} "), &format!(" {} ", Claim::TOKEN)),
@@ -116,7 +116,7 @@ impl<R: Register> Shared<R> {
         let sent = self.clock.now();
         match self.register.claim(claim).await? {
             Claimed::Granted { version, token } => {
-                let draft = round.claim(token, here);
+                let draft = round.claim(token, clocks);
                 self.names.at(name, |it| it.claimed(&draft, version));
                 Ok(Step::Done(draft.answers))
             }

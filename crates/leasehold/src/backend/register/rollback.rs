@@ -75,17 +75,22 @@ impl History {
         name: &Name,
         expected: Option<Position>,
         known: &mut Known<V>,
-        here: &LocalClocks,
+        clocks: &LocalClocks,
     ) {
         if !expected.is_some_and(|it| it.is_after(&known.value)) {
-            return self.record(name, &known.value, known.age.unwrap_or_default(), here.now);
+            return self.record(
+                name,
+                &known.value,
+                known.age.unwrap_or_default(),
+                clocks.now,
+            );
         }
         let mut names = self.lock();
         let Some(seen) = names.get_mut(name) else {
             return;
         };
         let is_new = seen.rollback.is_none();
-        seen.reinstate(known, here);
+        seen.reinstate(known, clocks);
         drop(names);
         if is_new {
             tracing::warn!(%name, "another program replaced, restored or deleted a held lock");
@@ -156,14 +161,14 @@ impl Observation {
         }
     }
 
-    fn reinstate<V: Clone + PartialEq>(&mut self, known: &mut Known<V>, here: &LocalClocks) {
+    fn reinstate<V: Clone + PartialEq>(&mut self, known: &mut Known<V>, clocks: &LocalClocks) {
         let write = *self.rollback.get_or_insert_with(|| {
             // Each may have renewed just before the rollback.
             for it in self.holders.iter_mut().filter(|it| !it.kept) {
                 let ttl = self.ttls.get(&it.owner).copied().unwrap_or_default();
-                it.expires = it.expires.max(here.now.after(ttl));
+                it.expires = it.expires.max(clocks.now.after(ttl));
             }
-            here.write
+            clocks.write
         });
         // The value's age applies to its own lines, and not to the reinstated ones.
         known.value.entry = NameCache::default().observe(known, WRITTEN);
@@ -172,7 +177,7 @@ impl Observation {
         for holder in &self.holders {
             let mut holder = holder.clone();
             (holder.expires, holder.longest_promise) =
-                (WRITTEN.after(holder.expires - here.now), None);
+                (WRITTEN.after(holder.expires - clocks.now), None);
             value.entry.members.retain(|it| it.owner != holder.owner);
             value.entry.queue.retain(|it| it.owner != holder.owner);
             let stamp = Stamp {
@@ -185,7 +190,7 @@ impl Observation {
         evict(value, |_| true);
         // Without a value there is no floor, and tokens restart from the clock.
         let restart = if known.version.is_none() {
-            here.moment.wall_micros
+            clocks.moment.wall_micros
         } else {
             0
         };

@@ -204,10 +204,10 @@ impl<R: Register> Shared<R> {
         loop {
             let known = self.read_all(requests, opens).await?;
             let draft = |((request, command), known): ((&Request, _), _)| {
-                let (conditions, here) = (self.conditions(), self.here());
+                let (conditions, clocks) = (self.conditions(), self.clocks());
                 let base = self.base(&known);
                 let draft = self.names.at(&request.name, |it| {
-                    it.draft(known, from_ref(command), base, &conditions, here)
+                    it.draft(known, from_ref(command), base, &conditions, clocks)
                 });
                 self.encode(&request.name, draft, Some(conditions.now))
             };

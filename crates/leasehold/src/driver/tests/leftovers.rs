@@ -10,16 +10,16 @@ use crate::{Client, Renew, backend::memory::Memory};
 #[tokio::test(start_paused = true)]
 async fn failed_and_cancelled_calls_leave_no_state_in_the_client() {
     let ttl = Duration::from_secs(1);
-    let fates = [
+    let faults = [
         InjectedFault::Unsent,
         InjectedFault::NoAnswer,
         InjectedFault::Swallowed,
         InjectedFault::Late(ttl * 2),
     ];
     for call in [Call::Acquire, Call::Renew, Call::Release, Call::Detach] {
-        for fate in fates {
+        for fault in faults {
             let store = Shaky::new(&Memory::new());
-            store.plan(call, fate);
+            store.plan(call, fault);
             let client = Client::new(store).expect("a runtime");
             let lock = client.lock("job").with_ttl(ttl);
             let guard = lock.acquire().await.expect("free");
@@ -36,9 +36,9 @@ async fn failed_and_cancelled_calls_leave_no_state_in_the_client() {
             let shared = &client.driver().shared;
             shared.pending.idle().await;
             let left = (shared.registry.all().len(), shared.schedule.len());
-            assert_eq!(left, (0, 0), "{call:?}: {fate:?}");
-            assert!(shared.queued.is_empty(), "{call:?}: {fate:?}");
-            assert!(shared.overdue.is_empty(), "{call:?}: {fate:?}");
+            assert_eq!(left, (0, 0), "{call:?}: {fault:?}");
+            assert!(shared.queued.is_empty(), "{call:?}: {fault:?}");
+            assert!(shared.overdue.is_empty(), "{call:?}: {fault:?}");
         }
     }
 }

@@ -100,8 +100,8 @@ async fn multi_locks_are_held_back_too() {
 async fn attempts_that_hang_do_not_hold_back_the_others() {
     let store = Shaky::new(&Memory::new());
     let quick = InjectedFault::Late(Duration::from_millis(1));
-    for fate in [InjectedFault::Swallowed, quick, quick].repeat(300) {
-        store.plan(Call::Acquire, fate);
+    for fault in [InjectedFault::Swallowed, quick, quick].repeat(300) {
+        store.plan(Call::Acquire, fault);
     }
     let client = Client::new(store).unwrap();
     let (guards, _) = ask_for(&client, 900, Duration::from_secs(1)).await;

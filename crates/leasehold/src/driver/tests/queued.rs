@@ -10,10 +10,10 @@ use crate::{Client, Semaphore, backend::memory::Memory};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A client whose releases all meet `fate`.
-fn client_with_releases(fate: InjectedFault) -> Client {
+/// A client whose releases all meet `fault`.
+fn client_with_releases(fault: InjectedFault) -> Client {
     let store = Shaky::new(&Memory::new());
-    (0..100).for_each(|_| store.plan(Call::Release, fate));
+    (0..100).for_each(|_| store.plan(Call::Release, fault));
     Client::new(store).unwrap()
 }
 
@@ -53,17 +53,17 @@ async fn every_kind_of_try_follows_the_drops_before_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
-    for (fate, expected) in [
+    for (fault, expected) in [
         (InjectedFault::Unsent, Duration::ZERO),
         (InjectedFault::Swallowed, SECOND),
     ] {
-        let client = client_with_releases(fate);
+        let client = client_with_releases(fault);
         let both = client.lock_all(["a", "b"]);
         drop(both.acquire().await.unwrap());
         let begun = client.clock().now();
         for _ in 0..2 {
             assert!(both.try_acquire().await.unwrap().is_none());
-            assert_eq!(client.clock().now() - begun, expected, "{fate:?}");
+            assert_eq!(client.clock().now() - begun, expected, "{fault:?}");
         }
     }
 }

@@ -127,8 +127,8 @@ impl Shaky {
     }
 
     /// The next call of this kind that nothing is planned for ends so.
-    pub(super) fn plan(&self, call: Call, fate: InjectedFault) {
-        self.line().planned.push_back((call, fate));
+    pub(super) fn plan(&self, call: Call, fault: InjectedFault) {
+        self.line().planned.push_back((call, fault));
     }
 
     /// Forgets what is planned.
@@ -186,16 +186,16 @@ impl Shaky {
         execute: impl Future<Output = T> + Send,
     ) -> Result<T, Failure> {
         self.queue_for(1).await;
-        let fate = self.line().next(call);
-        self.pass_as(fate, execute).await
+        let fault = self.line().next(call);
+        self.pass_as(fault, execute).await
     }
 
     async fn pass_as<T>(
         &self,
-        fate: InjectedFault,
+        fault: InjectedFault,
         execute: impl Future<Output = T> + Send,
     ) -> Result<T, Failure> {
-        match fate {
+        match fault {
             InjectedFault::Good => Ok(execute.await),
             InjectedFault::Unsent => Err(Failure::unavailable("unsent")),
             InjectedFault::Denied => Err(Failure::new(ErrorKind::Denied, Sent::No, "denied")),
@@ -227,7 +227,7 @@ impl Line {
     fn next(&mut self, call: Call) -> InjectedFault {
         let at = self.planned.iter().position(|(of, _)| *of == call);
         at.and_then(|at| self.planned.remove(at))
-            .map_or(InjectedFault::Good, |(_, fate)| fate)
+            .map_or(InjectedFault::Good, |(_, fault)| fault)
     }
 
     fn deliver(&mut self, event: Event) {
@@ -283,13 +283,13 @@ impl Backend for Shaky {
             tokio::spawn(work);
         }
         self.queue_for(renewals.len()).await;
-        let fate = self.line().next(Call::Renew);
-        let answers = self.pass_as(fate, Backend::renew(&self.memory, renewals));
+        let fault = self.line().next(Call::Renew);
+        let answers = self.pass_as(fault, Backend::renew(&self.memory, renewals));
         match answers.await {
-            Ok(replies) if matches!(fate, InjectedFault::NotOurs(_)) => {
+            Ok(replies) if matches!(fault, InjectedFault::NotOurs(_)) => {
                 replies.map(|_, _| Ok(Renewed::NotOurs))
             }
-            Ok(mut replies) if matches!(fate, InjectedFault::Partial(_)) => {
+            Ok(mut replies) if matches!(fault, InjectedFault::Partial(_)) => {
                 replies.answers[0] = Err(Failure::no_answer("timeout"));
                 replies
             }

@@ -30,11 +30,11 @@ async fn a_late_reply_counts_from_before_its_own_request() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_connection_delays_a_call_by_a_second() {
     // If the silent release was executed, only its own reply can tell that from a loss.
-    for (fate, seconds) in [(InjectedFault::Swallowed, 2), (InjectedFault::NoAnswer, 6)] {
+    for (fault, seconds) in [(InjectedFault::Swallowed, 2), (InjectedFault::NoAnswer, 6)] {
         let (store, client) = connect(0);
         let guard = client.lock("job").acquire().await.unwrap();
-        store.plan(Call::Renew, fate);
-        store.plan(Call::Release, fate);
+        store.plan(Call::Renew, fault);
+        store.plan(Call::Release, fault);
         let begun = client.clock().now();
         guard.extend(60 * SECOND).await.unwrap();
         guard.release().await.unwrap();
@@ -146,13 +146,13 @@ async fn a_long_ttl_does_not_delay_the_retry_of_a_failed_renewal() {
     assert!(guard.deadline() > first);
 }
 
-/// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
-async fn survives(ttl: Duration, fate: InjectedFault, span: Duration) -> bool {
+/// Whether a holder survives that its renewals meet `fault` for `span`, however they are timed.
+async fn survives(ttl: Duration, fault: InjectedFault, span: Duration) -> bool {
     for seed in 0..40 {
         let (store, client) = connect(seed.into());
         let guard = client.lock("job").with_ttl(ttl).acquire().await.unwrap();
         sleep(ttl * (280 + 2 * seed) / 1000).await;
-        (0..200).for_each(|_| store.plan(Call::Renew, fate));
+        (0..200).for_each(|_| store.plan(Call::Renew, fault));
         sleep(span).await;
         store.recover();
         sleep(ttl).await;
@@ -178,9 +178,9 @@ async fn a_ttl_tolerates_what_the_manual_says() {
     for [ttl, outage, _outage_of_run, latency] in rows {
         // The table leaves two seconds for reconnecting, which this store does not need.
         let outage = outage + 2 * SECOND;
-        for fate in [InjectedFault::Unsent, InjectedFault::Swallowed] {
-            assert!(survives(ttl, fate, outage).await, "{ttl:?} {fate:?}");
-            assert!(!survives(ttl, fate, ttl * 7 / 10).await);
+        for fault in [InjectedFault::Unsent, InjectedFault::Swallowed] {
+            assert!(survives(ttl, fault, outage).await, "{ttl:?} {fault:?}");
+            assert!(!survives(ttl, fault, ttl * 7 / 10).await);
         }
         assert!(
             survives(ttl, InjectedFault::Late(latency), 3 * ttl).await,

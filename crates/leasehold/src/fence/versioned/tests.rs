@@ -26,10 +26,10 @@ struct Shaky {
 }
 
 impl Shaky {
-    fn new(fate: InjectedFault, successor: Option<u64>, writes: usize) -> Self {
+    fn new(fault: InjectedFault, successor: Option<u64>, writes: usize) -> Self {
         Self {
             memory: Memory::default(),
-            next: Arc::new(Mutex::new(Some(fate))),
+            next: Arc::new(Mutex::new(Some(fault))),
             successor: successor.map(token),
             writes,
         }
@@ -59,17 +59,17 @@ impl Versioned for Shaky {
         line: &str,
         content: Option<&[u8]>,
     ) -> Result<Option<u64>> {
-        let fate = content.and_then(|_| self.next.lock().unwrap().take());
-        if fate == Some(InjectedFault::Overtaken) {
+        let fault = content.and_then(|_| self.next.lock().unwrap().take());
+        if fault == Some(InjectedFault::Overtaken) {
             self.succeed(resource).await;
         }
         let replaced = self.memory.replace(resource, seen, line, content).await;
-        match fate {
+        match fault {
             None | Some(InjectedFault::Overtaken) => replaced,
-            Some(fate) => {
+            Some(fault) => {
                 assert!(replaced.unwrap().is_some());
                 self.succeed(resource).await;
-                match fate {
+                match fault {
                     InjectedFault::AnswerLost => Err(Error::store("the connection broke")),
                     _ => Ok(None),
                 }
@@ -92,11 +92,11 @@ async fn written(store: Shaky) -> (Result<()>, Vec<u8>) {
 
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_or_repeated_is_recognised() {
-    for fate in [InjectedFault::AnswerLost, InjectedFault::Repeated] {
+    for fault in [InjectedFault::AnswerLost, InjectedFault::Repeated] {
         // Also after others: 16 writes are remembered, and the claim is one.
         for (successor, writes) in [(None, 0), (Some(33), 14), (Some(34), 0), (Some(34), 14)] {
-            let (told, content) = written(Shaky::new(fate, successor, writes)).await;
-            told.unwrap_or_else(|error| panic!("{fate:?} {successor:?} {writes}: {error}"));
+            let (told, content) = written(Shaky::new(fault, successor, writes)).await;
+            told.unwrap_or_else(|error| panic!("{fault:?} {successor:?} {writes}: {error}"));
             let last = if writes == 0 { "mine" } else { "another's" };
             assert_eq!(content, last.as_bytes());
         }
@@ -115,8 +115,8 @@ async fn a_write_that_was_overtaken_is_stale_or_made_again() {
 
 #[tokio::test]
 async fn a_write_that_nobody_remembers_is_not_called_stale() {
-    for fate in [InjectedFault::Repeated, InjectedFault::Overtaken] {
-        let (told, _) = written(Shaky::new(fate, Some(34), 30)).await;
-        assert!(matches!(told, Err(Error::Store(_))), "{fate:?}: {told:?}");
+    for fault in [InjectedFault::Repeated, InjectedFault::Overtaken] {
+        let (told, _) = written(Shaky::new(fault, Some(34), 30)).await;
+        assert!(matches!(told, Err(Error::Store(_))), "{fault:?}: {told:?}");
     }
 }

@@ -125,7 +125,7 @@ async fn a_gate_that_is_a_link_is_not_followed() {
 }
 
 #[tokio::test]
-async fn a_prefix_that_news_could_not_carry_is_refused() {
+async fn a_prefix_that_a_notification_could_not_carry_is_refused() {
     let home = Home::new();
     for prefix in ["a\nb".to_owned(), "x".repeat(513)] {
         let failure = refusal(home.config().with_prefix(prefix)).await;
@@ -134,7 +134,7 @@ async fn a_prefix_that_news_could_not_carry_is_refused() {
 }
 
 #[tokio::test]
-async fn a_long_path_carries_news_too() {
+async fn a_long_path_carries_notifications_too() {
     let home = Home::new();
     let deep = home.0.path().join("d".repeat(120)).join("e".repeat(120));
     fs::create_dir_all(&deep).unwrap();

@@ -34,7 +34,7 @@ async fn what_a_dead_process_held_is_free_at_once() {
 }
 
 #[tokio::test]
-async fn a_waiter_that_missed_the_news_of_its_grant_is_told_to_ask() {
+async fn a_waiter_that_missed_the_notification_of_its_grant_is_told_to_ask() {
     let home = Home::new();
     let (a, mut b) = (home.open().await, home.open().await);
     let (held, _) = a.take("x").await;
