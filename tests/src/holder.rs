@@ -1,4 +1,4 @@
-//! A `holder` process on a leash: see `src/bin/holder.rs` for what it understands.
+//! A `holder` process that ends with its test: see `src/bin/holder.rs` for what it understands.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},

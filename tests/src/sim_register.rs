@@ -238,7 +238,7 @@ impl Stage for Archive {
 }
 
 impl Way {
-    /// Lets a request meet its fate: it may get lost, or its answer, or it is late.
+    /// Lets a request meet its fault: it may get lost, or its answer, or it is late.
     async fn carry<T: Send + 'static>(
         &self,
         request: impl FnOnce(&Shelf) -> T + Send + 'static,

@@ -151,7 +151,7 @@ impl Store {
         client.map_err(|error| self.problem(error))
     }
 
-    /// Connects, and tries again while the store is away: as long as `waiting` has it, or else for
+    /// Connects, and tries again while the store is unavailable: as long as `waiting` has it, or else for
     /// [`LONGEST_OUTAGE`]. Who does not wait gets what one try may take.
     ///
     /// # Errors

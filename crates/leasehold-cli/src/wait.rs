@@ -14,7 +14,7 @@ use crate::{
     time::CLOCK,
 };
 
-/// How long a command that was told to end tries to tidy up in a store that is away.
+/// How long a command that was told to end tries to tidy up in a store that is unavailable.
 const FAREWELL: Duration = Duration::from_secs(5);
 
 /// What came of something that signals can end.
@@ -94,7 +94,7 @@ pub(crate) async fn leave(client: &Client, signals: &mut Signals, reporter: &Rep
     reporter.say(Level::Warning, message);
 }
 
-/// Why the lock was not to be had, with who has it.
+/// Why the lock was not available, with who has it.
 async fn refusal(client: &Client, names: &[String], waiting: Waiting, error: &Error) -> Problem {
     let (name, holders, waiters) = match (error.lock_name(), error.holder()) {
         // What is no lock is told what it is only when it is looked at.

@@ -18,7 +18,7 @@ pub struct Request {
     pub ttl: Ttl,
     /// How long the name stays taken at least, counted from the grant.
     pub min_hold: Option<Duration>,
-    /// Whether to wait in the queue when the lock is not to be had now.
+    /// Whether to wait in the queue when the lock is not available now.
     pub wait: Option<Wait>,
 }
 

@@ -81,7 +81,7 @@ pub enum What {
         /// Until when it was valid, on the common clock.
         deadline: u64,
     },
-    /// It is one, without having let go.
+    /// It is one, without having released.
     Downgraded {
         /// Valid until then, on the common clock.
         deadline: u64,

@@ -1,4 +1,4 @@
-//! What a program sees when an operator puts it out, on the memory store, which is made for that.
+//! What a program sees when an operator force-releases it, on the memory store, which is made for that.
 //!
 //! `cargo run -p leasehold --example lost`
 

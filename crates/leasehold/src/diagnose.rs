@@ -93,7 +93,7 @@ impl Client {
     /// # let client = leasehold::Client::connect("memory:").await?;
     /// for finding in client.diagnose().await {
     ///     if finding.verdict >= Verdict::Risk {
-    ///         println!("{finding}"); // what happens, what was seen, how to mend it
+    ///         println!("{finding}"); // what happens, what was seen, how to fix it
     ///     }
     /// }
     /// # Ok(())

@@ -5,7 +5,7 @@
 #![allow(clippy::missing_panics_doc)] // that is how a test tells
 #![allow(clippy::disallowed_methods)] // tests may read the clock and sleep
 #![allow(clippy::print_stderr)] // what a test measured
-#![allow(clippy::future_not_send)] // a process on a leash is for one test alone
+#![allow(clippy::future_not_send)] // a guarded child process is for one test alone
 
 use std::{net::SocketAddr, time::Duration};
 

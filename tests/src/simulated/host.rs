@@ -1,4 +1,4 @@
-//! The server's process: what it keeps, who is connected, and when it is away.
+//! The server's process: what it keeps, who is connected, and when it is unavailable.
 
 use std::{
     cell::RefCell,

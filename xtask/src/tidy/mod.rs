@@ -20,7 +20,7 @@ mod uses;
 mod wire;
 mod words;
 
-/// Something to mend.
+/// Something to fix.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     path: String,
@@ -52,7 +52,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Prints every finding; an error if there is one. With `fix`, mends what a machine can first.
+/// Prints every finding; an error if there is one. With `fix`, fixes what a machine can first.
 pub(crate) fn run(fix: bool) -> Result<()> {
     if fix {
         wire::fix(&Tree::load()?)?;
@@ -63,7 +63,7 @@ pub(crate) fn run(fix: bool) -> Result<()> {
     }
     match findings.len() {
         0 => Ok(()),
-        count => bail!("tidy: {count} to mend"),
+        count => bail!("tidy: {count} to fix"),
     }
 }
 

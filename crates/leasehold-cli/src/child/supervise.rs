@@ -271,7 +271,7 @@ impl Supervisor<'_> {
 async fn give_up(client: &Client, lease: &MultiGuard) -> Result<(), Error> {
     for guard in lease.guards() {
         let (name, owner) = (guard.name().as_str(), guard.owner().as_str());
-        // It may be gone already: this process was told to let go, or lost it.
+        // It may be gone already: this process was told to release, or lost it.
         client.force_release(name, owner).await?;
     }
     Ok(())

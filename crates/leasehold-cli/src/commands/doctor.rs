@@ -69,7 +69,7 @@ pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Pr
     Ok(if is_well { Exit::YES } else { Exit::NO })
 }
 
-/// What is wrong, each with its reason and its mend; then a line for all that is in order.
+/// What is wrong, each with its reason and its fix; then a line for all that is in order.
 fn text(findings: &[Finding], whole: bool) -> String {
     let (wrong, good): (Vec<&Finding>, Vec<&Finding>) = findings
         .iter()

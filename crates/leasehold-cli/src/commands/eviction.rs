@@ -20,7 +20,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// acquiring, adopting or reconnecting misses it.
 const REPEAT: Duration = Duration::from_secs(1);
 
-/// Asks `holder` of `name` to let go and waits until it has. Ends its lease if it has not in time,
+/// Asks `holder` of `name` to release and waits until it has. Ends its lease if it has not in time,
 /// or cannot be asked. Whether it held at all. What people should know meanwhile goes to `say`.
 ///
 /// # Errors

@@ -11,7 +11,7 @@ use crate::{
 ///
 /// # Errors
 ///
-/// One of them is away, or has given locks before.
+/// One of them is unavailable, or has given locks before.
 pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let store = Store::find(global, reporter)?;
     store.first_start().await?;

@@ -30,7 +30,7 @@ pub(crate) fn read(text: &str) -> Result<Lease, Problem> {
     Ok(text.trim().parse()?)
 }
 
-/// Lets go of `guard` and prints its lease. If nobody can have read it, the lock is released:
+/// Hands `guard` over and prints its lease. If nobody can have read it, the lock is released:
 /// nobody else could do so.
 ///
 /// # Errors

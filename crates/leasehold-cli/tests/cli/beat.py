@@ -1,4 +1,4 @@
-"""Shows signs of life: touches the file FILE all the time, in the way that is asked for.
+"""Sends heartbeats: touches the file FILE all the time, in the way that is asked for.
 
 usage: beat.py FILE plain|thread|chain|daemon
 """

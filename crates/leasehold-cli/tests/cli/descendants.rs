@@ -15,7 +15,7 @@ use super::kit::{Marker, Running, Store, python, wait_until};
 
 mod daemons;
 
-/// What is started. `$beat` is a program that ignores TERM and shows signs of life, in the way that
+/// What is started. `$beat` is a program that ignores TERM and sends heartbeats, in the way that
 /// the next word says.
 const STARTED: [(&str, &str); 9] = [
     ("a group", "$beat plain & $beat plain"),
@@ -82,7 +82,7 @@ impl Case {
             python(),
             env!("CARGO_MANIFEST_DIR")
         );
-        // On a busy machine the time may be over before there is a sign of life.
+        // On a busy machine the time may be over before there is a heartbeat.
         for seconds in [1, 4, 16, 64] {
             let store = Store::new();
             let max_hold = match how {
@@ -94,14 +94,14 @@ impl Case {
             command.env("beat", format!("{beat} {}/life", store.path().display()));
             let running = Running::start(&mut command);
             let case = Self { store, running };
-            wait_until("a sign of life", || {
+            wait_until("a heartbeat", || {
                 case.last_sign("life").is_some() || case.is_over()
             });
             if !case.is_over() {
                 return case;
             }
         }
-        panic!("{what} never shows a sign of life");
+        panic!("{what} sends no heartbeat");
     }
 
     fn wrapper(&self, signal: Signal) {
@@ -143,7 +143,7 @@ impl Case {
         stat.rsplit_once(") ")?.1.chars().next()
     }
 
-    /// Ends it by `end`. Answers the time from its last sign of life to the first of the next
+    /// Ends it by `end`. Answers the time from its last heartbeat to the first of the next
     /// holder: negative if both were alive.
     fn gap(self, end: End) -> Result<Duration, Duration> {
         let next = format!(": > {}/next; sleep 0.3", self.store.path().display());

@@ -1,4 +1,4 @@
-//! `doctor`: faults that are planted, each found with its mend; good stores have no complaint.
+//! `doctor`: faults that are planted, each found with its fix; good stores have no complaint.
 
 use std::process::Stdio;
 
@@ -17,7 +17,7 @@ fn redis(settings: &[&str]) -> RedisServer {
     RedisServer::start_with(&[&GOOD, settings].concat())
 }
 
-/// What is to be mended, each as `verdict topic: fix`.
+/// What is to be fixed, each as `verdict topic: fix`.
 fn complaints(said: &Said) -> Vec<String> {
     let object = said.json();
     let findings = object["findings"].as_array().expect("findings").iter();
@@ -35,7 +35,7 @@ fn complaints(said: &Said) -> Vec<String> {
 }
 
 /// Fails unless the one complaint about this store is about `topic` and names the `fix`. That no
-/// lock can be had then is a complaint too.
+/// lock can be acquired then is a complaint too.
 fn finds(store: &Store, topic: &str, fix: &str) {
     let said = store.ask(["doctor", "--json"]);
     let mut found = complaints(&said);

@@ -71,7 +71,7 @@ fn the_deploy_script_gives_its_lock_back_whatever_happens() {
     assert_eq!((said.code(), said.stderr.as_str()), (0, ""));
     assert!(!store.is_held("deploy"));
 
-    // The store is away when the lease is to be renewed; also as many would write it.
+    // The store is unavailable when the lease is to be renewed; also as many would write it.
     let renewal = "leasehold renew \"$lease\" > /dev/null";
     assert!(script.contains(renewal), "{script}");
     let assigned = script.replace(renewal, "lease=$(leasehold renew \"$lease\")");

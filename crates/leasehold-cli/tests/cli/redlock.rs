@@ -79,7 +79,7 @@ fn status_shows_every_node_s_view_and_their_sum() {
         assert!(line.contains(", fencing token "), "{line}");
     }
 
-    // One is away, one has lost the key: the third's word may be the majority's.
+    // One is unavailable, one has lost the key: the third's word may be the majority's.
     nodes.0[1].kill();
     nodes.0[2].cli(&["DEL", "lock:j"]);
     let may = "and 1 cannot say: it may hold";

@@ -163,7 +163,7 @@ impl Entry {
         answer
     }
 
-    /// Tells the holder whose owner value is `observed` to let go. Answers who that is.
+    /// Tells the holder whose owner value is `observed` to release. Answers who that is.
     pub fn ask_to_release(&self, observed: &str, turn: &mut Turn<'_>) -> Option<&Member> {
         let mut members = self.members.iter().filter(|member| !member.kept);
         let holder = members.find(|member| member.owner.as_str() == observed)?;

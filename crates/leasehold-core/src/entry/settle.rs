@@ -14,7 +14,7 @@ pub(super) const BUDGET: usize = 64;
 pub(super) enum End {
     /// Nobody waits, or the first does not fit.
     Settled,
-    /// The name is to be had for the first, which must come for it: it cannot be told.
+    /// The name is available for the first, which must come for it: it cannot be told.
     Reserved,
     /// The budget is spent and the first fits: it was told to ask again.
     Again,

@@ -73,6 +73,6 @@ pub enum NoticeKind {
     },
     /// The waiter should ask again at once.
     Again,
-    /// The holder was put out by force.
+    /// The holder was force-released.
     Revoked,
 }

@@ -29,7 +29,7 @@ pub struct Loser {
     pub round_trip: Duration,
     /// How long it has waited already.
     pub age: Duration,
-    /// When the lock can come free without news, as far as a majority knows.
+    /// When the lock can come free without a notification, as far as a majority knows.
     pub change_in: Duration,
 }
 
@@ -45,7 +45,7 @@ pub fn after(loser: &Loser, dice: u64) -> Duration {
     let round_trip = loser.round_trip.clamp(SHORTEST, REPROBE);
     let age = aged(loser.age);
     match loser.defeat {
-        // Until it can change, or until news comes. Behind it, by age.
+        // Until it can change, or until a notification comes. Behind it, by age.
         Defeat::Outvoted if loser.rival == Rival::Holds => {
             loser.change_in.min(REPROBE) + scaled(round_trip * 8 / age, dice)
         }
@@ -59,7 +59,7 @@ pub fn after(loser: &Loser, dice: u64) -> Duration {
     }
 }
 
-/// The pause after news that the lock may be free: spread, so that not all ask at once, the
+/// The pause after a notification that the lock may be free: spread, so that not all ask at once, the
 /// longest waiting first.
 #[must_use]
 pub fn after_notification(round_trip: Duration, age: Duration, dice: u64) -> Duration {

@@ -27,7 +27,7 @@ pub enum Command {
     Annotate(Renewal, Option<String>),
     /// Gives up what an owner has, after a minimum hold.
     Release(Owner, Option<Duration>),
-    /// Asks the holder with this owner value to let go.
+    /// Asks the holder with this owner value to release.
     Ask(String),
     /// Ends its lease.
     Force(String),

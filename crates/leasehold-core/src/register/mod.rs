@@ -68,7 +68,7 @@ pub struct LocalClocks {
     pub moment: Moment,
     /// A number that no other write has.
     pub write: u64,
-    /// Whether waiters ask so often that not every sign of life is worth a write.
+    /// Whether waiters ask so often that not every heartbeat is worth a write.
     pub is_polled: bool,
 }
 
@@ -281,7 +281,7 @@ fn mark_expired(answer: &mut Answer, value: &Value) {
     }
 }
 
-/// Whether `after` differs from `before` only in signs of life that will do for a while.
+/// Whether `after` differs from `before` only in heartbeats that will do for a while.
 fn is_much_like(before: &Entry, after: &Entry, now: Instant) -> bool {
     let mut pairs = before.queue.iter().zip(&after.queue);
     before.members == after.members

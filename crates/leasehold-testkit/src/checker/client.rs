@@ -297,7 +297,7 @@ impl<'a> Replayed<'a> {
         }
     }
 
-    /// Begins the lease that the machine says is had.
+    /// Begins the lease that the machine says is acquired.
     fn take(&mut self, now: Instant, next: Next) {
         if let Next::Hold { grant, sent } = next {
             let lease = Lease::granted(sent, now, grant, Drift::DEFAULT, self.renew, 0);

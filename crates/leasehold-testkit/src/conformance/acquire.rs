@@ -186,7 +186,7 @@ pub async fn b25_a_dropped_acquire_leaves_nothing_after_its_withdrawal(store: &S
     }
 }
 
-/// The store answers a sign of life, and says what it is.
+/// The store answers a ping, and says what it is.
 pub async fn a_store_answers_and_has_a_name(store: &Store) {
     let peer = Peer::join(store).await;
     peer.backend.ping().await.unwrap();

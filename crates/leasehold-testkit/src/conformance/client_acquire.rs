@@ -89,7 +89,7 @@ pub async fn a_release_wakes_the_next(store: &Store) {
     next.check().unwrap();
 }
 
-/// The lock of a holder that fell silent is had by the next within a second of its expiry, and
+/// The lock of a holder that fell silent is acquired by the next within a second of its expiry, and
 /// in virtual time within milliseconds. A busy machine only makes it later: the best of a few
 /// counts.
 pub async fn b12_a_silent_holder_is_followed_at_its_expiry(store: &Store) {

@@ -49,7 +49,7 @@ pub async fn a_leader_is_observed(store: &Store) {
     nothing_left(&one, "observed").await;
 }
 
-/// A leader that was put out stops leading, and the next leads under a greater term.
+/// A leader that was force-released stops leading, and the next leads under a greater term.
 pub async fn b24_a_lead_that_is_lost_passes_on_under_a_greater_term(store: &Store) {
     let clients = [client(store).await, client(store).await];
     if super::lacks(clients[0].capabilities().notes, "notes") {

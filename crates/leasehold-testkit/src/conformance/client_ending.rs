@@ -1,4 +1,4 @@
-//! Letting go by the public API: cancelling, dropping, shutting down, handing over.
+//! Releasing by the public API: cancelling, dropping, shutting down, handing over.
 
 use std::time::Duration;
 
@@ -49,10 +49,10 @@ pub async fn b25_a_cancelled_waiter_leaves_the_queue(store: &Store) {
 pub async fn b25_a_cancelled_release_goes_on(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     for polls in 0..POLLS {
-        let guard = one.lock("let go").with_ttl(LONG).acquire().await.unwrap();
+        let guard = one.lock("released").with_ttl(LONG).acquire().await.unwrap();
         drop(drop_after(guard.release(), polls).await);
-        take(&two, "let go").await.release().await.unwrap();
-        nothing_left(&two, "let go").await;
+        take(&two, "released").await.release().await.unwrap();
+        nothing_left(&two, "released").await;
     }
 }
 
@@ -166,7 +166,7 @@ pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
     next.release().await.unwrap();
 }
 
-/// Who adopted a lease is told to let go as one that acquired it: long before the next renewal.
+/// Who adopted a lease is told to release as one that acquired it: long before the next renewal.
 pub async fn b02_an_adopted_guard_is_told_to_release(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let (detach, asks) = (

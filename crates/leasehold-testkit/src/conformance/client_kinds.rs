@@ -81,7 +81,7 @@ pub async fn permits_are_counted(store: &Store) {
     nothing_left(&one, "pool").await;
 }
 
-/// A writer becomes a reader without letting go.
+/// A writer becomes a reader without releasing.
 pub async fn a_writer_becomes_a_reader(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let writer = take(&one, "downgraded").await;

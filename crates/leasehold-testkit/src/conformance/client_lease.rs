@@ -101,7 +101,7 @@ pub async fn b03_an_extension_lengthens_and_never_shortens(store: &Store) {
     assert!(remaining > SOON * 2);
 }
 
-/// A holder that was put out by force is told at once, and stays out.
+/// A holder that was force-released is told at once, and stays out.
 pub async fn b02_a_force_released_holder_stays_out(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let guard = take(&one, "forced").await;
@@ -127,7 +127,7 @@ pub async fn b02_a_force_released_holder_stays_out(store: &Store) {
     );
 }
 
-/// A holder that is asked to let go counts as lost, and nobody else holds until it has let go.
+/// A holder that is asked to release counts as lost, and nobody else holds until it has released.
 /// Where a store cannot tell it, nothing happens to it.
 pub async fn b02_who_is_asked_to_release_keeps_the_others_out_until_it_has(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
@@ -145,7 +145,7 @@ pub async fn b02_who_is_asked_to_release_keeps_the_others_out_until_it_has(store
     assert!(two.lock("asked").try_acquire().await.unwrap().is_none());
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
     let next = two.lock("asked").try_acquire().await.unwrap();
-    assert!(next.is_some(), "the store knows that it was let go");
+    assert!(next.is_some(), "the store knows that it was released");
 }
 
 /// Validity is less than the TTL, and less than what is left in the store.

@@ -189,7 +189,7 @@ pub async fn a_lock_is_kept_while_there_is_progress(store: &Store) {
     next.release().await.unwrap();
 }
 
-/// A lock that several tasks share is released when the last of them lets go.
+/// A lock that several tasks share is released when the last of them releases.
 pub async fn a_shared_guard_is_released_by_its_last_clone(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
     let first = take(&one, "together").await.share();

@@ -39,7 +39,7 @@ pub async fn only_the_observed_lease_ends(store: &Store) {
     );
 }
 
-/// The one that was put out is told.
+/// The one that was force-released is told.
 pub async fn the_victim_is_told(store: &Store) {
     let (mut victim, operator) = (Peer::join(store).await, Peer::join(store).await);
     if super::lacks(
@@ -71,7 +71,7 @@ pub async fn the_first_waiter_is_served(store: &Store) {
         assert!(token > lease.grant.token);
     }
     waiter.granted_within(&first, SOON).await;
-    // Who was put out has nothing left, though it asks as one that holds.
+    // Who was force-released has nothing left, though it asks as one that holds.
     let late = peer.ask(&request("forced", &lease.owner)).await;
     assert!(!matches!(late, Attempt::Granted(_)), "{late:?}");
     if waiter.keeps_queue() {

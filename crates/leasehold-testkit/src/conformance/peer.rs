@@ -157,7 +157,7 @@ impl Peer {
                     };
                 }
                 Attempt::Undecided(pause) => tokio::time::sleep(pause).await,
-                other => panic!("{text:?} is not to be had: {other:?}"),
+                other => panic!("{text:?} is not available: {other:?}"),
             }
         }
     }

@@ -26,7 +26,7 @@ pub struct Served {
     pub token: Option<u64>,
     /// Who got the lock, the caller too.
     pub seated: Vec<String>,
-    /// Who of them was told, and the number of the attempt that the news names.
+    /// Who of them was told, and the number of the attempt that the notification names.
     pub told: Vec<(String, u32)>,
     /// The clients that turned out not to listen.
     pub deaf: Vec<String>,

@@ -32,7 +32,7 @@ pub enum Mutant {
     ForgetsToWithdraw,
     /// An answer "not ours" or "missing" to a renewal is taken for a success.
     IgnoresLoss,
-    /// Each sign of life is a new place at the end of the queue.
+    /// Each heartbeat is a new place at the end of the queue.
     LosesItsPlace,
     /// Nothing is ever renewed.
     NeverRenews,

@@ -49,7 +49,7 @@ pub struct Faults {
     pub late: (u32, u64),
     /// A renewal or a release that is executed twice.
     pub repeated: u32,
-    /// A request that is refused because the store is away.
+    /// A request that is refused because the store is unavailable.
     pub refused: u32,
     /// An event that is lost.
     pub event_lost: u32,
@@ -168,7 +168,7 @@ impl Plan {
         let broken = |event: &Event| matches!(event, Event::Vanish(_) | Event::Revoke(_));
         let slept: Duration = self.events.iter().map(|(_, event)| event.span()).sum();
         let calm = self.is_calm();
-        // In calm, a few messages there and back; a waiter's next sign of life would be too late.
+        // In calm, a few messages there and back; a waiter's next heartbeat would be too late.
         let idle = MIN_HOLD + Duration::from_millis(400 + 20 * self.faults.latency);
         Expect {
             exclusion: !self.events.iter().any(|(_, event)| broken(event)),

@@ -111,7 +111,7 @@ impl Wire {
         due
     }
 
-    /// Lets `call` meet its fate. `again` executes it once more.
+    /// Lets `call` meet its injected fault. `again` executes it once more.
     async fn carry<T, C>(&self, owners: &[&Owner], call: C, again: bool) -> Result<T, Failure>
     where
         T: Send + 'static,

@@ -25,15 +25,15 @@ pub struct Capabilities {
     pub min_hold: bool,
     /// Several locks are taken in one step.
     pub multi_lock: bool,
-    /// A writer can become a reader without letting go.
+    /// A writer can become a reader without releasing.
     pub downgrade: bool,
     /// A holder can publish a note, which elections need.
     pub notes: bool,
     /// A holder whose process is gone is noticed at once, not after its TTL.
     pub notices_death: bool,
-    /// A holder can be asked to let go, and keeps the others out until it has.
+    /// A holder can be asked to release, and keeps the others out until it has.
     pub release_requests: bool,
-    /// A holder that was put out by force hears of it at once, not at its next renewal.
+    /// A holder that was force-released hears of it at once, not at its next renewal.
     pub notifies_revocation: bool,
     /// An owner asks once: each further attempt needs a new owner, and nothing is kept of one that
     /// was not granted.

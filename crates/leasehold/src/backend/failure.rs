@@ -147,7 +147,7 @@ impl Failure {
         self.0.hint.as_deref()
     }
 
-    /// Whether the driver should try again: the store was away, not the request wrong.
+    /// Whether the driver should try again: the store was unavailable, not the request wrong.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Unavailable | ErrorKind::Ambiguous)

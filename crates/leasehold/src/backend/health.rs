@@ -104,7 +104,7 @@ impl Finding {
         self
     }
 
-    /// The same with a better way to mend it.
+    /// The same with a better way to fix it.
     #[must_use]
     pub fn with_fix(mut self, fix: impl Into<Cow<'static, str>>) -> Self {
         self.fix = fix.into();
@@ -131,7 +131,7 @@ impl Finding {
     }
 }
 
-/// In one line: what happens, what was seen, how to mend it.
+/// In one line: what happens, what was seen, how to fix it.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}): {}", self.why, self.seen, self.fix)

@@ -149,7 +149,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// nothing. An exclusive lease that has been downgraded since is not ours.
     fn detach(&self, renewal: &Renewal) -> impl Future<Output = Result<Renewed, Failure>> + Send;
 
-    /// Takes all of these locks or none, without waiting; `None` when one is not to be had.
+    /// Takes all of these locks or none, without waiting; `None` when one is not available.
     ///
     /// Requires [`Capabilities::multi_lock`]. Behaviour:
     /// - one atomic step in the store; `Unsupported` for more than that can take
@@ -213,7 +213,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         cursor: Option<&Cursor>,
     ) -> impl Future<Output = Result<ScanStep, Failure>> + Send;
 
-    /// Tells the holder whose owner value is `observed` that it is to let go, by the event of a
+    /// Tells the holder whose owner value is `observed` that it is to release, by the event of a
     /// forced release, and leaves its lease as it is. `false` if nobody was told: it does not hold,
     /// does not listen, or the store cannot tell.
     fn ask_to_release(
@@ -237,7 +237,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         observed: &str,
     ) -> impl Future<Output = Result<bool, Failure>> + Send;
 
-    /// Asks the store for a sign of life.
+    /// Checks that the store responds.
     fn ping(&self) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// What can cost a lock, by what the store says of itself and of its servers.
@@ -332,7 +332,7 @@ pub enum Event {
         /// The waiter.
         owner: Owner,
     },
-    /// A holder was put out by force.
+    /// A holder was force-released.
     Revoked {
         /// The former holder.
         owner: Owner,

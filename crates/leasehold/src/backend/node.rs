@@ -1,6 +1,6 @@
 //! One of several independent servers that carry a lock together.
 //!
-//! A [`Node`] mends its connection by itself. Each connection is a [`Session`]: a server that
+//! A [`Node`] restores its connection by itself. Each connection is a [`Session`]: a server that
 //! restarts ends it, so what was learned about the server holds for as long as the session does.
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
@@ -225,7 +225,7 @@ pub enum Vote {
 pub enum NodeEvent {
     /// This owner gave the name up here.
     Free(Name, Owner),
-    /// The owner was put out by force here.
+    /// The owner was force-released here.
     Revoked(Owner),
     /// The release that is reported next has reserved the lock for a waiter.
     #[doc(hidden)]

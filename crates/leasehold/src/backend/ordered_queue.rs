@@ -251,7 +251,7 @@ pub struct Removed {
     pub then: Option<Queue>,
 }
 
-/// A store's handle: its steps, and what this client has there.
+/// A store's handle: its queue operations, and what this client has there.
 #[derive(Debug)]
 pub struct OrderedQueue<S: QueueStore> {
     pub store: S,

@@ -60,7 +60,7 @@ async fn behind_a_transaction_pool_waiters_ask_by_themselves() {
 }
 
 /// What only passes on connections looks like a pool at first. A waiter that knows better sends
-/// nothing between its signs of life.
+/// nothing between its heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn behind_a_plain_proxy_waiters_stop_asking() {
     let server = PostgresServer::start();

@@ -249,7 +249,7 @@ async fn b20_a_demoted_server_proves_nothing() {
     assert!(matches!(renewed, Ok(Renewed::Renewed(_))));
 }
 
-/// A waiter whose client was away when its turn came takes up its old place.
+/// A waiter whose client was unavailable when its turn came takes up its old place.
 #[tokio::test]
 async fn b13_a_waiter_that_missed_its_turn_keeps_its_place() {
     let server = RedisServer::start();

@@ -54,7 +54,7 @@ async fn b16_b20_dead_and_hung_minorities_cost_nothing() {
             nodes.server(at).start_again(Data::Kept);
         }
         works(&clients, "a", &mut last).await;
-        // Now the others: the ones that were away have no vote yet, so a majority is just there.
+        // Now the others: the ones that were unavailable have no vote yet, so a majority is just there.
         for at in 0..broken {
             nodes.server(at).kill();
             nodes.server(at).start_again(Data::Lost);
@@ -99,7 +99,7 @@ async fn what_a_hung_node_was_given_late_is_taken_back() {
     nodes.none_has("late").await;
 }
 
-/// A node that votes when the lock is had gives a later fencing token of its own, and one that
+/// A node that votes when the lock is acquired gives a later fencing token of its own, and one that
 /// gives up late has a lease that is over: neither is what the nodes say together.
 ///
 /// It runs on one thread, where every vote is sent before a majority can cancel the rest.

@@ -188,7 +188,7 @@ async fn a_node_whose_clock_is_off_has_no_vote() {
 async fn a_raise_without_an_answer_does_not_count() {
     let mut nodes = Nodes::start(3);
     let usual = nodes.client().await;
-    // The first node has given far more than the second, and the third is away: both are needed.
+    // The first node has given far more than the second, and the third is unavailable: both are needed.
     let mut slot = None;
     super::until("the first node has given the lock", async || {
         cycle(&usual.lock("raised")).await;

@@ -117,7 +117,7 @@ impl<'a> Table<'a> {
         self.jobs = look.jobs;
     }
 
-    /// Shows a line of news.
+    /// Shows a message.
     pub(super) fn tell(&mut self, text: String) {
         let now = time::wall().time_of_day();
         self.messages.push_back(format!("{now}  {text}"));

@@ -103,7 +103,7 @@ impl World {
         self.ask(&request, None)
     }
 
-    /// Takes the lock, which must be to be had.
+    /// Takes the lock, which must be free.
     pub(super) fn take(&mut self, number: u128, mode: Mode) -> FencingToken {
         match self.attempt(number, mode) {
             Attempt::Granted(grant) => grant.token,

@@ -275,7 +275,7 @@ impl Register for Objects {
         let look_every = self.config.look_every;
         Pace {
             look_every,
-            // So a sign of life is written at one of ten looks.
+            // So a heartbeat is written at one of ten looks.
             patience: look_every * 40,
             ttl: Ttl::clamped(TTL),
             watch_every_ms: 10_000,

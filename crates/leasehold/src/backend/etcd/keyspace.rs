@@ -28,7 +28,7 @@ pub(crate) struct Marked {
 }
 
 impl Keyspace {
-    /// Asks a member for a sign of life.
+    /// Checks that a member responds.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
         let (store, began) = (Store::new(config)?, Clock::system().now());
         store.members.first_login().await?;

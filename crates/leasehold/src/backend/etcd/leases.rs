@@ -4,7 +4,7 @@
 //! So giving up what was never answered is revoking its lease, which also forbids whatever is still
 //! under way: a request that names a lease which is gone is refused. Leases of locks that were
 //! released with a clear answer are used again, and have a tenth more than their locks need: so an
-//! uncontended lock mostly costs one transaction and no sign of life.
+//! uncontended lock mostly costs one transaction and no heartbeat.
 
 use std::{
     collections::HashMap,
@@ -284,7 +284,7 @@ impl Leases {
         Some(self.begin(terms, kept, clock))
     }
 
-    /// A lease for `ttl`: the last that was let go, or a new one.
+    /// A lease for `ttl`: the last that was returned, or a new one.
     async fn lease(
         &self,
         store: &impl Transport,

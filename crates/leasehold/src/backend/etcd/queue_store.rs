@@ -1,4 +1,4 @@
-//! The steps of the recipe, as transactions of etcd.
+//! The operations of an ordered queue, as transactions of etcd.
 
 use std::{sync::Arc, time::Duration};
 

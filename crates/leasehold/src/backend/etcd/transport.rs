@@ -1,4 +1,4 @@
-//! The RPCs under the steps. This project's simulator implements them too, in virtual time.
+//! The RPCs under the queue operations. This project's simulator implements them too, in virtual time.
 
 use std::{fmt, sync::Arc};
 

@@ -69,7 +69,7 @@ pub struct Watch {
     is_created: bool,
 }
 
-/// The news of one watch, which ends when this is dropped.
+/// The events of one watch, which ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct Watched {
     id: i64,

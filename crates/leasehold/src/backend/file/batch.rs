@@ -124,7 +124,7 @@ impl<'a> Batch<'a> {
         Ok(answer)
     }
 
-    /// Takes all or none: what was taken before one that is not to be had is given back before the
+    /// Takes all or none: what was taken before one that is not available is given back before the
     /// transaction ends.
     pub(super) fn take_all(
         &mut self,
@@ -169,7 +169,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Makes it last. The letters are to be sent afterwards, when the gate is open.
+    /// Makes it last. The notifications are to be sent afterwards, when the gate is open.
     pub(super) fn commit(self) -> Result<Vec<Notification>, Failure> {
         let path = self.path;
         let explain = |error| failure::sql(path, error);

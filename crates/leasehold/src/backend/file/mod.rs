@@ -307,7 +307,7 @@ impl Backend for File {
             let session = Some(batch.own_session()?);
             let answer =
                 batch.change(&key, |entry, turn| entry.acquire(&request, session, turn))?;
-            // Here, so that it comes before any news of a grant.
+            // Here, so that it comes before any notification of a grant.
             match (&answer, request.wait) {
                 (Attempt::Queued(queued), Some(wait)) => {
                     notifier.watch(&request.owner, &key, queued.ticket, wait.patience);

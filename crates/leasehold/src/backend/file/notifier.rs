@@ -1,4 +1,4 @@
-//! How news reach the clients: in this process by channel, in others by datagram.
+//! How notifications reach the clients: in this process by channel, in others by datagram.
 
 use std::{
     fs::File,
@@ -32,7 +32,7 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Sends and receives the news of one open store.
+/// Sends and receives the notifications of one open store.
 #[derive(Debug)]
 pub(super) struct Notifier {
     session: Arc<str>,

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::os;
 
-/// As for names: news carry both.
+/// As for names: notifications carry both.
 const LONGEST_PREFIX: usize = 512;
 
 /// The files of one store. All processes that use it must arrive at the same ones.

@@ -1,4 +1,4 @@
-//! What nobody sends news of: that a process has died, and that news got lost.
+//! What no notification reports: that a process has died, and that a notification was lost.
 //!
 //! While clients of this process wait, the database is read ten times a second. Reading needs no
 //! gate and writes nothing, so that waiting for hours costs next to nothing. If something is

@@ -55,7 +55,7 @@ impl Leases {
     }
 
     async fn fetch(&self, key: &str) -> Result<Option<Reply>, Failure> {
-        // A Role with `resourceNames` forbids the ping, and the refusal is a sign of life too.
+        // A Role with `resourceNames` forbids the ping, and a refusal is a response too.
         let absent: &[u16] = if key == "~ping" { &[403, 404] } else { &[404] };
         let path = self.api.leases(&format!("/{}", keys::lease_name(key)));
         let reply = self.api.get("get", path, absent).await?;

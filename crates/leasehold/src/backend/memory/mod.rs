@@ -82,12 +82,12 @@ impl Memory {
         self.lock().lose(name);
     }
 
-    /// Puts out everybody who holds `name`, as an operator does, and tells them.
+    /// Force-releases everybody who holds `name`, as an operator does, and tells them.
     pub fn revoke(&self, name: &str) {
         self.lock().revoke(name);
     }
 
-    /// Whether the store is away: every call fails, and nothing it asks for happens.
+    /// Whether the store is unavailable: every call fails, and nothing it asks for happens.
     pub fn unavailable(&self, away: bool) {
         self.lock().set_away(away);
     }

@@ -88,7 +88,7 @@ impl Store {
         Ok(self.operate(name, operation))
     }
 
-    /// Takes all or none: what was taken before one that is not to be had is given back before
+    /// Takes all or none: what was taken before one that is not available is given back before
     /// anybody else can look.
     pub(super) fn take_all(&mut self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
         self.reach()?;

@@ -37,7 +37,7 @@ struct State {
     listeners: BTreeMap<String, Listener>,
     /// When a listener was last seen in a queue. A waiter reads its row every three seconds.
     queued: Option<Instant>,
-    /// When a waiter here was told [`NEXT_UP`], unless other news have come since.
+    /// When a waiter here was told [`NEXT_UP`], unless other notifications have come since.
     next_up: Option<Instant>,
     /// When this process handed a lock off, and would be next up if it came back.
     may_return: Option<Instant>,
@@ -84,7 +84,7 @@ impl Notifications {
         }
     }
 
-    /// Takes in a change that is about to be sent. Returns the statement that stores its news.
+    /// Takes in a change that is about to be sent. Returns the statement that stores its notifications.
     pub(super) fn sending(&self, change: &Change<'_, i64>, now: Instant) -> Option<String> {
         let mut rows = Vec::new();
         for (client, message) in change.notifications {
@@ -255,7 +255,7 @@ async fn read(
     Ok(has_heard)
 }
 
-/// Deletes a batch of expired news. Returns whether that was all.
+/// Deletes a batch of expired notifications. Returns whether that was all.
 async fn clean_up(link: &Link) -> Result<bool, Failure> {
     // By primary key: deleting by age would lock the whole table against every hand-off.
     let expired = link.poll(&format!("{EXPIRED} LIMIT {BATCH}")).await?.rows;

@@ -254,7 +254,7 @@ impl Entry {
         }
     }
 
-    /// What names it when it is to be put out.
+    /// What names it when it is to be force-released.
     pub(super) fn is_called(&self, observed: &str) -> bool {
         match &self.who {
             Who::Ours(value) => value.owner.as_str() == observed,

@@ -79,7 +79,7 @@ impl Prefix {
         [self.as_str(), "~push:"].concat()
     }
 
-    /// Where nodes that vote tell who was put out by force.
+    /// Where nodes that vote tell who was force-released.
     pub(super) fn revoked(&self) -> String {
         format!("{self}~revoked")
     }

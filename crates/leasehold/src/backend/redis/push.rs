@@ -57,7 +57,7 @@ impl Router {
     }
 
     /// The router for what `config` describes. In a cluster a message comes over each connection;
-    /// and where replicas are to have a lock, one that was handed over is had after another call.
+    /// and where replicas are to have a lock, one that was handed over is acquired after another call.
     pub(super) fn of(config: &Config) -> Self {
         Self {
             told: matches!(config.topology, Topology::Cluster(_)).then(Mutex::default),

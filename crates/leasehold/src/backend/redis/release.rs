@@ -124,7 +124,7 @@ impl Redis {
         });
     }
 
-    /// Tells the holder whose value is `observed` to let go.
+    /// Tells the holder whose value is `observed` to release.
     pub(super) async fn tell(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.settle(name).await?;
         let holders = self.look(name).await?.holders;

@@ -33,7 +33,7 @@ pub(super) struct Loss {
 impl Loss {
     /// Takes back, behind the caller, what the nodes gave or may still give.
     pub(super) fn take_back(&self, nodes: &Arc<Nodes>, request: &Request) {
-        // Others may have taken it for the holder, and wait for news.
+        // Others may have taken it for the holder, and wait for a notification.
         let notify = match self.defeat {
             Defeat::Slipped | Defeat::TooLate => Notify::All,
             _ => Notify::Nobody,

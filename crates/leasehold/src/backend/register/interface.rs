@@ -169,7 +169,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Whether listeners poll for their news, and so want to know when their turn is near.
+    /// Whether listeners poll for their notifications, and so want to know when their turn is near.
     #[doc(hidden)]
     fn polls(&self) -> bool {
         false
@@ -199,7 +199,7 @@ pub type ScannedKeys<V> = (Vec<(String, Option<Found<V>>)>, Option<Cursor>);
 pub struct Pace {
     /// How long a waiter that nobody can tell anything lets pass before it looks again.
     pub look_every: Duration,
-    /// For how long at least a waiter counts as alive that is not heard from: a sign of life is a
+    /// For how long at least a waiter counts as alive that is not heard from: a heartbeat is a
     /// write. One that has died costs those behind it no more for that than nine seconds.
     pub patience: Duration,
     /// The TTL of locks that ask for none of their own.

@@ -99,7 +99,7 @@ impl Config {
         Ok(self)
     }
 
-    /// How long a session is to live without a sign of life; the servers may allow less or more.
+    /// How long a session is to live without a heartbeat; the servers may allow less or more.
     /// By default 40 s. A holder that died blocks the others for so long.
     #[must_use]
     pub const fn with_session_timeout(mut self, timeout: Duration) -> Self {

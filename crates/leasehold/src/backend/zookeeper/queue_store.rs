@@ -1,4 +1,4 @@
-//! The steps of the recipe, as requests to ZooKeeper.
+//! The operations of an ordered queue, as requests to ZooKeeper.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The requests under the steps. This project's simulator implements them too, because the client
+//! The requests under the queue operations. This project's simulator implements them too, because the client
 //! library has its own sockets and timers, and cannot run in virtual time.
 
 use std::{fmt, sync::Arc};

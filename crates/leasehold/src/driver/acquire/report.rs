@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Acquiring<'_> {
-    /// Tells why the lock is not had yet.
+    /// Tells why the lock is not acquired yet.
     pub(super) fn tell(&mut self, now: Instant, answer: &Attempt) {
         let ahead = match answer {
             Attempt::Queued(queued) => Some(queued.place),

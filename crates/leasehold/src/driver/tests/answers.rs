@@ -45,7 +45,7 @@ async fn an_attempt_cut_by_the_time_limit_is_a_timeout() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
     let _guard = good.lock("job").acquire().await.expect("free");
-    // The sign of life that is due after 3 s is under way when the time is up.
+    // The heartbeat that is due after 3 s is under way when the time is up.
     shaky.plan(Call::Acquire, InjectedFault::Good);
     shaky.plan(Call::Acquire, InjectedFault::Late(Duration::from_secs(2)));
     let lock = bad.lock("job");
@@ -175,7 +175,7 @@ async fn stuck_releases_do_not_hold_up_the_others() {
         stuck.push(lock.acquire().await.expect("free"));
     }
     let guard = bad.lock("job").acquire().await.expect("free");
-    // A part of the store is away.
+    // A part of the store is unavailable.
     shaky.break_off("stuck");
     drop(stuck);
     tokio::task::yield_now().await;

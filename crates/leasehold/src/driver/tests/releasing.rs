@@ -142,7 +142,7 @@ async fn a_release_gives_up_after_its_limit_and_with_the_lease() {
         let lock = client.lock(name).with_ttl(Duration::from_secs(ttl));
         let guard = lock.acquire().await.expect("free");
         let begun = client.clock().now();
-        let told = guard.release().await.expect_err("the store is away");
+        let told = guard.release().await.expect_err("the store is unavailable");
         assert_eq!(told.kind(), ErrorKind::Unavailable);
         let took = client.clock().now() - begun;
         assert!(took >= limit && took < limit + limit / 4, "{took:?}");
@@ -173,7 +173,10 @@ async fn releasing_a_lease_never_lengthens_it() {
     let (shaky, client) = on_a_bad_line(&memory);
     shaky.break_off("job");
     sleep(Duration::from_secs(20)).await;
-    let told = client.release(lease).await.expect_err("the store is away");
+    let told = client
+        .release(lease)
+        .await
+        .expect_err("the store is unavailable");
     assert_eq!(told.kind(), ErrorKind::Unavailable);
     let status = client.inspect("job").await.expect("answered");
     let left = status.holders[0].remaining.expect("a lease");

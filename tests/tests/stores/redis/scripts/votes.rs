@@ -161,7 +161,7 @@ pub(super) const CASES: &[Case] = &[
         &[("PTTL LOCK", "80000..90000"), ("PTTL OTHER", "1..5000")],
     ),
     (
-        "a lease is given again that a majority has, and nobody is put out for it",
+        "a lease is given again that a majority has, and nobody is force-released for it",
         &["HSET VOTES mark r1@5", "SET OTHER C~1 PX 5000"],
         "extend r1@5 1 A ~1 60000 B ~1 60000",
         "rn",

@@ -45,7 +45,7 @@ async fn a_waiter_that_missed_the_notification_of_its_grant_is_told_to_ask() {
             fs::rename(&file, file.with_extension("gone")).unwrap();
         }
     }
-    // Reserved for who cannot be told; it is told by its own process that something is to be had.
+    // Reserved for who cannot be told; it is told by its own process that something is available.
     a.release(&held).await;
     b.ask_until_granted(&waiting).await;
 }
@@ -204,7 +204,7 @@ async fn a_long_queue_is_written_and_served_in_order() {
     for next in waiting {
         a.release(&held).await;
         let mut event = b.event().await;
-        // On a slow machine, somebody looks between the grant and the news of it.
+        // On a slow machine, somebody looks between the grant and its notification.
         while matches!(event, Event::Again { .. }) {
             event = b.event().await;
         }

@@ -60,7 +60,7 @@ pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection)
             Err(failure) => reasons.push(failure),
         }
     }
-    // That one is away says less than that another refuses.
+    // That one is unavailable says less than that another refuses.
     let is_outage = |it: &Failure| it.kind() == ErrorKind::Unavailable;
     let read_only = failure::read_only();
     let reason =

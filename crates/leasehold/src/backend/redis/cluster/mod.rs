@@ -322,7 +322,7 @@ impl Cluster {
         answers
     }
 
-    /// The primary that has the slot, and the connection to it. When that cannot be had, another
+    /// The primary that has the slot, and the connection to it. When that fails, another
     /// may have taken its place.
     async fn reach(&self, slot: u16) -> Result<(Arc<Node>, Arc<Connection>), Failure> {
         if self.watcher.is_finished() {

@@ -1,4 +1,4 @@
-//! The steps' requests, sent with the client library.
+//! The queue operations' requests, sent with the client library.
 
 use std::sync::Arc;
 
