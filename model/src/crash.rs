@@ -10,7 +10,7 @@ use std::time::Duration;
 use leasehold_core::{
     Attempt, ClientId, Counter, FencingToken, Grant, Instant, Label, Mode, Name, Owner, Released,
     Renewal, Request, Ttl, Wait,
-    entry::{Crowd, Entry, News, Turn, Waiter},
+    entry::{Crowd, Entry, NoticeKind, Turn, Waiter},
     lease::{Outcome, Renew},
     lifecycle::{Event, Lifecycle, Phase, Terms},
     validity::Drift,
@@ -145,8 +145,8 @@ impl State {
         for notice in notices {
             let client = (0..self.clients.len()).find(|it| owner(*it) == notice.owner);
             // In the grace period, a pushed grant only makes its waiter ask again.
-            if let (News::Granted { token, .. }, Some(client), None) =
-                (notice.news, client, self.grace)
+            if let (NoticeKind::Granted { token, .. }, Some(client), None) =
+                (notice.kind, client, self.grace)
             {
                 self.grant(client, token);
             }
