@@ -1,11 +1,11 @@
 // Makes Redis reject the commands of a stale holder. It imports no client: it recognizes them by
 // shape.
 
-import { createHash } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import { isUint8Array } from 'node:util/types'
 import { ADMIT } from './admit'
 import { kindOf } from './arguments'
-import { invalid, Stale, tokensOf } from './claims'
+import { checkHeld, invalid, Stale, tokensOf } from './claims'
 import type { Guard } from './guard'
 
 /** A client of ioredis or node-redis, without a `keyPrefix`. */
@@ -20,7 +20,8 @@ export interface RedisClaim {
    * Checks the token and runs the commands in one atomic step. Resolves to one reply per command.
    *
    * Rejects with `Stale` if a later holder has claimed the resource. If a command fails, it rejects
-   * with the client's error, and the commands before it are not undone.
+   * with the client's error, and the commands before it are not undone. If the client resends the
+   * call, it gets the first replies, and nothing runs twice.
    */
   run(...commands: RedisCommand[]): Promise<unknown[]>
   /** As `run`, but every string in the replies is a `Buffer`. */
@@ -31,8 +32,8 @@ export interface RedisClaim {
  * Records the guard's fencing token in Redis, which then rejects earlier holders. Call it before
  * the first read, and write through the claim.
  *
- * Rejects with `Stale` if a later holder has claimed the resource, and with `Invalid` if the client
- * has a `keyPrefix` or the resource's name has braces.
+ * Rejects with `Stale` if a later holder has claimed the resource, with `Lost` if the guard no longer
+ * holds its lock, and with `Invalid` if the client has a `keyPrefix` or the resource's name has braces.
  *
  * @param guard A guard with one name, or one resource and its token: `{ 'invoices/42': 34 }`.
  */
@@ -47,8 +48,11 @@ export async function claimRedis(
   // The second key never exists, which makes a cluster refuse a slot that is moving.
   const keys = [`fence:{${resource}}`, `fence:{${resource}}:{moving}`]
   const run = async (commands: RedisCommand[], isBinary: boolean): Promise<unknown[]> => {
-    const args = [String(token), ...commands.flatMap(encode)]
-    const reply = await admit(client, { keys, args, isBinary })
+    const words = commands.flatMap(encode)
+    const caller = idleCallers.pop() ?? { id: randomBytes(16).toString('hex'), calls: 0 }
+    const args = [String(token), 'ONCE', caller.id, String(++caller.calls), ...words]
+    const free = () => idleCallers.push(caller)
+    const reply = await admit(client, { keys, args, isBinary }).finally(free)
     const [verdict, value] = Array.isArray(reply) && reply.length === 2 ? reply : []
     // A client can be configured to return integers as strings.
     if (String(verdict) === '1' && Array.isArray(value) && value.length === commands.length)
@@ -66,6 +70,7 @@ export async function claimRedis(
     keys.pop()
     return run([], false)
   })
+  checkHeld(guard)
   return {
     run: (...commands) => run(commands, false),
     runBuffer: (...commands) => run(commands, true),
@@ -87,6 +92,12 @@ const MAX_WORDS = 7900
 
 /** node-redis names a type by its first byte in RESP: `$` and `+` are the strings. */
 const STRINGS_AS_BUFFERS = { 36: Buffer, 43: Buffer }
+
+/**
+ * The script recognizes a resent call by its caller and number. Redis keeps the last reply of each
+ * caller, so those without a call under way are reused.
+ */
+const idleCallers: { id: string; calls: number }[] = []
 
 let sha: string | undefined
 

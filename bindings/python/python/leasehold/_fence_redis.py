@@ -1,6 +1,7 @@
 """Runs fenced commands on the user's Redis client, which it recognizes without importing it."""
 
 import hashlib
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeAlias
@@ -16,6 +17,25 @@ _SHA = hashlib.sha1(ADMIT, usedforsecurity=False).hexdigest()
 
 # Lua in Redis unpacks fewer than 8000 values.
 _MAX_WORDS = 7900
+
+# The id, the last call's number and the process of each caller that has no call under way. Redis
+# keeps the last reply of each, so they are reused.
+_idle_callers: list[tuple[str, int, int]] = []
+
+
+@contextmanager
+def _once() -> Iterator[list[Word]]:
+    """The arguments by which the script recognizes a call that the client has resent."""
+    try:
+        caller, number, process = _idle_callers.pop()
+    except IndexError:
+        process = 0
+    if process != os.getpid():  # a forked child must not use its parent's callers
+        caller, number, process = os.urandom(16).hex(), 0, os.getpid()
+    try:
+        yield ["ONCE", caller, number + 1]
+    finally:
+        _idle_callers.append((caller, number + 1, process))
 
 
 class _Claim:
@@ -38,9 +58,9 @@ class _Claim:
             raise error
         self._keys = [self._mark]
 
-    def _arguments(self, commands: Sequence[Command]) -> list[Word]:
+    def _arguments(self, commands: Sequence[Command], once: list[Word]) -> list[Word]:
         # The keys are UTF-8 in every language, whatever the client's encoding is.
-        arguments: list[Word] = [len(self._keys), *map(str.encode, self._keys), self._token]
+        arguments: list[Word] = [len(self._keys), *map(str.encode, self._keys), self._token, *once]
         for command in commands:
             _check_command(command)
             arguments += [len(command), *command]
@@ -85,6 +105,7 @@ class RedisClaim(_Claim):
         """Check the token and run the commands in one atomic step. Return one reply per command.
 
         If a command fails, the client's error is raised, and those before it are not undone.
+        If the client resends the call, it gets the first replies, and nothing runs twice.
 
         Args:
             commands: Each is a list or a tuple, such as `["HSET", "invoices/42", "total", 250]`.
@@ -92,8 +113,8 @@ class RedisClaim(_Claim):
         Raises:
             Stale: A later holder has claimed the resource.
         """
-        arguments = self._arguments(commands)
-        with self._explaining_refusals():
+        with _once() as once, self._explaining_refusals():
+            arguments = self._arguments(commands, once)
             try:
                 reply = self._client.evalsha(_SHA, *arguments)
             except Exception as error:
@@ -110,8 +131,8 @@ class AsyncRedisClaim(_Claim):
 
     async def run(self, *commands: Command) -> list[Any]:
         """See `RedisClaim.run`. The commands of a cancelled call may still run."""
-        arguments = self._arguments(commands)
-        with self._explaining_refusals():
+        with _once() as once, self._explaining_refusals():
+            arguments = self._arguments(commands, once)
             try:
                 reply = await self._client.evalsha(_SHA, *arguments)
             except Exception as error:

@@ -69,8 +69,7 @@ fn psql_stops_before_it_commits_what_a_late_holder_did() {
         let mut command = psql();
         command
             .current_dir(store.path())
-            .env("LEASEHOLD_NAME", "invoices/42")
-            .env("LEASEHOLD_TTL_MS", "30000");
+            .env("LEASEHOLD_NAME", "invoices/42");
         as_holder(token, command.args(["-f", "charge.sql"]))
     };
     let state = || finish(psql().args(["-c", "SELECT state FROM invoices"])).stdout;

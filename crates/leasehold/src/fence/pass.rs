@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use leasehold_core::{FencingToken, Name, Ttl};
 
 use super::{Error, Result};
@@ -15,9 +17,13 @@ pub struct Pass {
     token: FencingToken,
     lock: Option<Name>,
     ttl: Option<Ttl>,
+    idle_timeout: Option<Duration>,
 }
 
 impl Pass {
+    /// The [idle timeout](Self::with_idle_timeout) of a guard's pass, unless its TTL is longer.
+    pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
     /// The pass of who holds the lock `lock` under `token`.
     #[must_use]
     pub const fn of_lock(lock: Name, token: FencingToken) -> Self {
@@ -25,14 +31,26 @@ impl Pass {
             token,
             lock: Some(lock),
             ttl: None,
+            idle_timeout: None,
         }
     }
 
-    /// The same, with the lock's TTL. A database server then ends a transaction whose holder has
-    /// been silent for that long, so that a holder that is stopped does not block its successor.
+    /// The same, with the lock's TTL, which gives it the default
+    /// [idle timeout](Self::with_idle_timeout).
     #[must_use]
     pub const fn with_ttl(mut self, ttl: Ttl) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// How long a claimed SQL transaction may send nothing before the server ends it and its
+    /// connection. A holder that is paused blocks its successor's claim for that long.
+    ///
+    /// Default: 15 minutes or the lock's TTL, whichever is longer. With zero, or a token without a
+    /// TTL, the claim sets no timeout.
+    #[must_use]
+    pub const fn with_idle_timeout(mut self, limit: Duration) -> Self {
+        self.idle_timeout = Some(limit);
         self
     }
 
@@ -72,6 +90,13 @@ impl Pass {
     #[must_use]
     pub const fn ttl(&self) -> Option<Ttl> {
         self.ttl
+    }
+
+    /// The [idle timeout](Self::with_idle_timeout) that a claim sets, if any.
+    #[must_use]
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        let default = self.ttl.map(|ttl| ttl.get().max(Self::IDLE_TIMEOUT));
+        self.idle_timeout.or(default).filter(|it| !it.is_zero())
     }
 
     /// The fencing token to show to `resource`, if this is a pass for it.
@@ -136,6 +161,7 @@ impl From<FencingToken> for Pass {
             token,
             lock: None,
             ttl: None,
+            idle_timeout: None,
         }
     }
 }
@@ -168,6 +194,21 @@ mod tests {
             "{error}"
         );
         assert_eq!(Pass::from(token).for_resource("anything").unwrap(), token);
+    }
+
+    #[test]
+    fn the_idle_timeout_is_15_minutes_or_a_longer_ttl_unless_it_is_set() {
+        let token = Pass::from(FencingToken::MAX);
+        let short = token.clone().with_ttl(Ttl::DEFAULT);
+        let seconds = |pass: Pass| pass.idle_timeout().map(|it| it.as_secs());
+        assert_eq!(seconds(short.clone()), Some(900));
+        assert_eq!(seconds(token.clone().with_ttl(Ttl::MAX)), Some(86_400));
+        assert_eq!(
+            seconds(short.clone().with_idle_timeout(Duration::from_secs(5))),
+            Some(5)
+        );
+        assert_eq!(seconds(short.with_idle_timeout(Duration::ZERO)), None);
+        assert_eq!(seconds(token), None);
     }
 
     #[test]

@@ -50,7 +50,8 @@ pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
 /// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
-/// server ends it, and the connection, when it hears nothing for the lock's TTL.
+/// server ends it, and the connection, when it hears nothing for the pass's
+/// [idle timeout](Pass::with_idle_timeout).
 ///
 /// [`Guard`]: crate::Guard
 ///
@@ -70,7 +71,7 @@ pub async fn claim<'c>(
     let pass = pass.into();
     let token = pass.for_resource(resource)?;
     // Over the one that the library begins, which has no limit, and over one that was in vain.
-    let begin = format!("ROLLBACK; {}", POSTGRES.begin(pass.ttl()));
+    let begin = format!("ROLLBACK; {}", POSTGRES.begin(pass.idle_timeout()));
     let transaction = client.transaction().await.map_err(failed)?;
     for _ in 0..sql::ATTEMPTS {
         let begun = transaction.batch_execute(&begin);

@@ -4,7 +4,9 @@
 //! locked until the transaction ends, so that two holders pass one after the other.
 //! [`check_claim`] interprets their result.
 
-use leasehold_core::{FencingToken, Ttl};
+use std::time::Duration;
+
+use leasehold_core::FencingToken;
 
 use super::{Error, Result};
 
@@ -14,7 +16,7 @@ use super::{Error, Result};
 pub struct Statements {
     /// Creates the table unless it is there.
     pub table: &'static str,
-    /// Begins the transaction of a holder without a TTL; see [`begin`](Self::begin).
+    /// Begins the transaction without an idle timeout; see [`begin`](Self::begin).
     begin: &'static str,
     /// Has the server end a silent transaction, once a span is added, in this many milliseconds.
     limit: Option<(&'static str, u64)>,
@@ -31,15 +33,16 @@ pub struct Statements {
 }
 
 impl Statements {
-    /// Begins the transaction of a holder whose lock has this TTL. The server ends it when it hears
-    /// nothing for as long, and so a holder that is stopped inside does not block its successor.
-    /// SQLite has no server that could.
+    /// Begins a transaction that the server ends when it hears nothing for `idle_timeout`, which
+    /// [`Pass::idle_timeout`](super::Pass::idle_timeout) gives. SQLite has no server that could.
     #[must_use]
-    pub fn begin(&self, ttl: Option<Ttl>) -> String {
+    pub fn begin(&self, idle_timeout: Option<Duration>) -> String {
         let begin = self.begin;
-        match (self.limit, ttl) {
-            (Some((limit, unit)), Some(ttl)) => {
-                let span = ttl.as_millis().div_ceil(unit);
+        match (self.limit, idle_timeout) {
+            (Some((limit, unit)), Some(timeout)) => {
+                // PostgreSQL takes no more.
+                let millis = timeout.as_nanos().div_ceil(1_000_000).min(i32::MAX as u128);
+                let span = millis.div_ceil(unit.into());
                 format!("{begin}; {limit} = {span}")
             }
             _ => begin.to_owned(),

@@ -65,7 +65,8 @@ where
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
 /// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
-/// server ends it, and the connection, when it hears nothing for the lock's TTL; not so SQLite.
+/// server ends it, and the connection, when it hears nothing for the pass's
+/// [idle timeout](Pass::with_idle_timeout); not so SQLite.
 ///
 /// [`Guard`]: crate::Guard
 ///
@@ -94,12 +95,12 @@ where
     let pass = pass.into();
     let token = pass.for_resource(resource)?;
     let statements = statements::<C::Database>()?;
-    let begin = statements.begin(pass.ttl());
+    let begin = statements.begin(pass.idle_timeout());
     let begun = connection.begin_with(AssertSqlSafe(begin.clone())).await;
     let mut claimed = Claimed {
         transaction: begun.map_err(failed::<C::Database>)?,
         token,
-        lift: pass.ttl().and(statements.lift),
+        lift: pass.idle_timeout().and(statements.lift),
     };
     for _ in 0..sql::ATTEMPTS {
         let raised = raise(&mut *claimed.transaction, statements, resource, token).await;

@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use leasehold::{
     FencingToken,
-    fence::{Claim, Fence, versioned::Versioned},
+    fence::{Claim, Fence, redis::Redis, versioned::Versioned},
 };
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 use leasehold_tests::{fence, topology::shared};
+use redis::{
+    Cmd, Pipeline, RedisFuture, Value,
+    aio::{ConnectionLike, MultiplexedConnection},
+};
 use tokio::time::{sleep, timeout};
 
 use super::fixture::run;
@@ -51,5 +55,46 @@ fn a_write_to_zookeeper_whose_answer_is_lost_is_recognised() {
         let behind = fence::nodes(&proxy.address().to_string()).await;
         let store = fence::nodes(&server.connect_string()).await;
         is_recognised(behind, store, &proxy).await;
+    });
+}
+
+/// Sends each call twice, as a client does after a lost reply.
+#[derive(Clone)]
+struct Resending(MultiplexedConnection);
+
+impl ConnectionLike for Resending {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        Box::pin(async {
+            let _lost = self.0.req_packed_command(command).await;
+            self.0.req_packed_command(command).await
+        })
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        commands: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        self.0.req_packed_commands(commands, offset, count)
+    }
+
+    fn get_db(&self) -> i64 {
+        self.0.get_db()
+    }
+}
+
+#[test]
+fn a_write_to_redis_that_is_resent_runs_once() {
+    let server = RedisServer::start();
+    run(async {
+        let client = redis::Client::open(server.url()).unwrap();
+        let connection = client.get_multiplexed_async_connection().await.unwrap();
+        let data = Redis::new(Resending(connection));
+        let mut claim = data.claim("a", FencingToken::MAX).await.unwrap();
+        for expected in [10, 20] {
+            let replies: (u32,) = claim.run(redis::pipe().incr("a", 10)).await.unwrap();
+            assert_eq!(replies, (expected,));
+        }
     });
 }

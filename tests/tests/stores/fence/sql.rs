@@ -24,6 +24,11 @@ async fn holder() -> Guard {
     lock.acquire().await.unwrap()
 }
 
+/// The pass of `guard`, with an idle timeout of one second.
+fn impatient(guard: &Guard) -> Pass {
+    Pass::from(guard).with_idle_timeout(Duration::from_secs(1))
+}
+
 fn invalid(error: &Error, reason: &str, hint: &str) {
     assert!(matches!(error, Error::Invalid { .. }), "{error:?}");
     assert!(error.to_string().contains(reason), "{error}");
@@ -100,10 +105,24 @@ macro_rules! tests {
                     fence::prepare(&mut old).await.unwrap();
                     let guard = holder().await;
                     // All that a server notices of a stopped process is that it says nothing.
-                    let stopped = fence::claim(&mut old, "a", &guard).await.unwrap();
+                    let stopped = fence::claim(&mut old, "a", impatient(&guard));
+                    let stopped = stopped.await.unwrap();
                     let next = fence::claim(&mut new, "a", FencingToken::MAX);
                     timeout(PATIENCE, next).await.unwrap().unwrap();
                     stopped.commit().await.unwrap_err();
+                });
+            }
+
+            #[test]
+            fn a_healthy_holder_commits_a_transaction_that_was_idle_for_longer_than_its_ttl() {
+                let (_server, url) = database!($dialect, $connection, healthy);
+                run(async {
+                    let mut database = connect(&url).await;
+                    fence::prepare(&mut database).await.unwrap();
+                    let guard = holder().await;
+                    let claimed = fence::claim(&mut database, "a", &guard).await.unwrap();
+                    sleep(2 * guard.ttl().get()).await;
+                    claimed.commit().await.unwrap();
                 });
             }
 
@@ -335,7 +354,7 @@ fn tokio_postgres_knows_missing_tables_stopped_holders_and_repeatable_read() {
             }
             claimed.commit().await.unwrap();
         };
-        let next = fence_postgres::claim(&mut new, "a", &guard);
+        let next = fence_postgres::claim(&mut new, "a", impatient(&guard));
         let both = async { tokio::join!(before, next).1 };
         let stopped = timeout(PATIENCE, both).await.unwrap().unwrap();
 

@@ -1,11 +1,8 @@
 //! `leasehold fence KIND`
 
-use leasehold::{
-    Ttl,
-    fence::{
-        redis,
-        sql::{MYSQL, POSTGRES, SQLITE, Statements},
-    },
+use leasehold::fence::{
+    Pass, redis,
+    sql::{MYSQL, POSTGRES, SQLITE, Statements},
 };
 
 use crate::{
@@ -44,10 +41,13 @@ fn sql(database: Database) -> String {
     let Statements {
         table, claim, seen, ..
     } = statements;
-    let begin = statements.begin(Some(Ttl::DEFAULT)).replace("; ", ";\n");
+    let begin = statements
+        .begin(Some(Pass::IDLE_TIMEOUT))
+        .replace("; ", ";\n");
     let limit = match database {
-        Database::Mysql => "30 is the lock's TTL in seconds: the idle transaction timeout",
-        Database::Postgres => "30000 is $LEASEHOLD_TTL_MS: the idle transaction timeout",
+        Database::Mysql | Database::Postgres => {
+            "The server ends it after 15 idle minutes; raise that if the lock's TTL is longer"
+        }
         Database::Sqlite => "a stopped process blocks all other writers until it is killed",
     };
     let verdict = if statements.claim_answers {

@@ -36,7 +36,10 @@ use redis::{
     Arg, FromRedisValue, Pipeline, RedisError, RedisResult, Script, Value, aio::ConnectionLike,
 };
 
+use self::caller::Call;
 use super::{Claim, Error, Fence, Pass, Result, pass};
+
+mod caller;
 
 /// The script, for any language: its head says what goes in and what comes out. On a cluster, pass
 /// `fence:{NAME}:{moving}` as a second key, so that the script does not run while its slot moves.
@@ -100,7 +103,8 @@ pub struct Claimed<C> {
 
 impl<C: ConnectionLike + Send> Claimed<C> {
     /// Runs `commands` at the server as one, and answers their replies, unless a larger fencing
-    /// token has been seen. Fences commands on any keys; keep to one resource's.
+    /// token has been seen. Fences commands on any keys; keep to one resource's. If the
+    /// connection resends the call, it gets the first replies, and nothing runs twice.
     ///
     /// # Errors
     ///
@@ -119,7 +123,8 @@ impl<C: ConnectionLike + Send> Claimed<C> {
     /// Sends the script. The outer error means that `commands` are invalid, and nothing was sent.
     async fn admit(&mut self, commands: &Pipeline) -> Result<RedisResult<(u8, Value)>> {
         let mut call = ADMIT.prepare_invoke();
-        call.key(&self.keys).arg(self.token.get());
+        let once = Call::next();
+        call.key(&self.keys).arg(self.token.get()).arg(once.words());
         for command in commands.cmd_iter() {
             let words = command.args_iter().len();
             if words > MAX_WORDS {

@@ -54,7 +54,8 @@ public final class RedisClaim {
 
   /**
    * Checks the token and runs the commands in one atomic step. If a command fails, the client's
-   * exception is thrown, and the commands before it are not undone.
+   * exception is thrown, and the commands before it are not undone. If the client resends the call,
+   * it gets the first replies, and nothing runs twice.
    *
    * @param commands each has a command's name and arguments, as strings, numbers or {@code byte[]}
    * @return one reply per command: a {@code String}, a {@code Long}, null or a {@code List} of
@@ -68,7 +69,6 @@ public final class RedisClaim {
   /** As {@link #run}, but every string in the replies is a {@code byte[]}. */
   public List<@Nullable Object> runBinary(List<?>... commands) {
     List<byte[]> arguments = new ArrayList<>();
-    arguments.add(encode(token));
     for (List<?> command : commands) {
       if (command.isEmpty() || command.size() > MAX_WORDS) {
         throw new InvalidArgumentException(
@@ -96,9 +96,13 @@ public final class RedisClaim {
         "run the script outside any pipeline or MULTI, and return its whole reply as a List");
   }
 
-  private @Nullable Object admit(List<byte[]> arguments) {
+  private @Nullable Object admit(List<byte[]> commands) {
     String mark = keys.get(0);
-    try {
+    try (Caller caller = Caller.take()) {
+      List<byte[]> arguments = new ArrayList<>();
+      arguments.add(encode(token));
+      caller.nextCall().forEach(word -> arguments.add(encode(word)));
+      arguments.addAll(commands);
       return runner.eval(SCRIPT.clone(), keys.stream().map(RedisClaim::encode).toList(), arguments);
     } catch (RuntimeException error) {
       if (!hasCode(error, "FENCE ")) {

@@ -24,9 +24,9 @@ public final class RedisFence {
   @FunctionalInterface
   public interface ScriptRunner {
     /**
-     * Runs the script at once, outside any pipeline or {@code MULTI}, and without a key prefix. It
-     * may retry only after {@code NOSCRIPT}. Pass on all the keys, because the second one keeps the
-     * script from running while a cluster moves its slot.
+     * Runs the script at once, outside any pipeline or {@code MULTI}, and without a key prefix.
+     * Pass on all the keys, because the second one keeps the script from running while a cluster
+     * moves its slot.
      *
      * @return the reply, with arrays as {@code List}, integers as {@code Long} and strings as
      *     {@code byte[]}
