@@ -34,7 +34,6 @@ pub struct Client {
     scheme: String,
     has_password: bool,
     callbacks: Callbacks,
-    warning: Option<String>,
     connection: Mutex<ProcessLocal<Arc<Connection>>>,
 }
 
@@ -45,7 +44,6 @@ impl Client {
         url: &str,
         has_password: bool,
         callbacks: Callbacks,
-        warning: Option<String>,
     ) -> Result<Self> {
         let client = Self {
             language,
@@ -54,16 +52,10 @@ impl Client {
             scheme: scheme(url),
             has_password,
             callbacks,
-            warning,
             connection: Mutex::new(ProcessLocal::EMPTY),
         };
         client.connection()?;
         Ok(client)
-    }
-
-    /// What the user should know about this client's configuration.
-    pub fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
     }
 
     /// Whether the next call may connect, which is when the store reads the environment.

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 mod bucket;
 
 pub(crate) const PREFIX: &str = "LEASEHOLD_PREFIX";
-pub(crate) const TOKEN_BASE: &str = "LEASEHOLD_TOKEN_BASE";
+const TOKEN_BASE: &str = "LEASEHOLD_TOKEN_BASE";
 
 /// `os.environ` or `process.env`. In workers, Jest and Bun it is a copy, and changes to it never
 /// reach the environment of the process, which the stores read.

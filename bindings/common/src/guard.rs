@@ -7,7 +7,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use leasehold::{JobEnding, JobGuard, MultiGuard};
+use leasehold::{JobEnding, JobGuard, Mode, MultiGuard};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -155,6 +155,13 @@ impl Guard {
     /// Whether the lock is renewed in the background, so that forgetting it is a mistake.
     pub const fn is_renewed(&self) -> bool {
         self.is_renewed
+    }
+
+    /// Whether it has not been released, and admits no other holder.
+    pub fn is_exclusive(&self) -> bool {
+        let is_alone = |mode| matches!(mode, Mode::Exclusive | Mode::Permit { limit: 1, .. });
+        self.held()
+            .is_ok_and(|held| held.each().all(|it| is_alone(it.mode())))
     }
 
     /// The validity left, in the host's unit; zero unless the lock is held.

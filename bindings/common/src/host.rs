@@ -9,7 +9,7 @@ use crate::{
     background,
     call::{Call, Output},
     client::{Callbacks, Client, Connection},
-    environment::{Environment, PREFIX, TOKEN_BASE, scheme},
+    environment::{Environment, PREFIX},
     failure::Result,
     feed::Feed,
     fork::{ProcessLocal, lock},
@@ -58,8 +58,7 @@ impl Host {
     ) -> Result<Arc<Client>> {
         let given = Options::parse(self.language, options, OPTIONS)?;
         let environment = Environment::parse(environment);
-        let mut builder = builder(&given)?;
-        let warning = url.and_then(|url| self.ignored_variables(url, &given, &environment));
+        let mut builder = builder(&given)?.variables(|it| environment.get(it).map(Into::into));
         if url.is_none() && !given.is_set("prefix") {
             builder = set(builder, environment.get(PREFIX), ClientBuilder::prefix);
         }
@@ -78,14 +77,7 @@ impl Host {
             password: given.is_function("password"),
         };
         environment.check(url, has_password)?;
-        let client = Client::new(
-            self.language,
-            builder,
-            url,
-            has_password,
-            callbacks,
-            warning,
-        )?;
+        let client = Client::new(self.language, builder, url, has_password, callbacks)?;
         let client = Arc::new(client);
         let mut clients = lock(&self.clients);
         clients.retain(|it| it.strong_count() > 0);
@@ -129,33 +121,10 @@ impl Host {
         }
     }
 
-    /// A warning about variables that the CLI applies and a client with an explicit URL does not.
-    fn ignored_variables(
-        &self,
-        url: &str,
-        given: &Options,
-        environment: &Environment<'_>,
-    ) -> Option<String> {
-        let (variables, options): (Vec<_>, Vec<_>) =
-            [(PREFIX, "prefix"), (TOKEN_BASE, "token_base")]
-                .into_iter()
-                .filter(|(variable, option)| {
-                    environment.get(variable).is_some() && !given.is_set(option)
-                })
-                .map(|(variable, option)| (variable, self.language.spell(option)))
-                .unzip();
-        (!variables.is_empty() && scheme(url) != "memory").then(|| {
-            let instead = match self.language {
-                Language::Java => "fromEnvironment()",
-                _ => "connect() without a URL",
-            };
-            format!(
-                "connect(url) ignores {}, so its locks or fencing tokens can differ from the \
-                 CLI's: call {instead}, or pass {}",
-                variables.join(" and "),
-                options.join(" and "),
-            )
-        })
+    /// The duration `name` among `options`, in the host's unit, for an option that the host applies.
+    pub fn duration(&self, name: &str, options: &str) -> Result<f64> {
+        let span = Options::parse(self.language, options, &[name])?.required_duration(name)?;
+        Ok(self.language.number(span))
     }
 }
 

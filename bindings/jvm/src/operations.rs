@@ -116,7 +116,6 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
         ["events"] => return feed(client.events()),
         ["passwords"] => return feed(client.passwords()),
         ["store"] => return Ok(Some(json!(format!("{client:?}")).to_string())),
-        ["warning"] => return Ok(client.warning().map(|it| json!(it).to_string())),
         _ => return unknown(),
     })
 }

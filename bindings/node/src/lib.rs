@@ -49,6 +49,11 @@ impl Host {
     }
 
     #[napi(catch_unwind)]
+    pub fn duration(&self, name: String, options: String) -> Result<f64> {
+        self.0.duration(&name, &options).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
     pub fn logs(&self) -> Option<Feed> {
         self.0.logs().map(|it| Feed(it, Arc::clone(&self.1)))
     }
@@ -161,11 +166,6 @@ impl Client {
     ) -> Result<Key> {
         let lock = self.describe(names, &options, value, period)?;
         Ok(self.1.add(lock.acquire(blocking)))
-    }
-
-    #[napi(catch_unwind)]
-    pub fn warning(&self) -> Option<String> {
-        self.0.warning().map(Into::into)
     }
 
     #[napi(catch_unwind)]

@@ -31,7 +31,7 @@ mod _native {
     #[pymodule_export]
     use super::{
         Call, Client, Failure, Feed, Guard, Lock, Port, after_fork, before_fork, close_all,
-        connect, flush_logs, logs, port,
+        connect, duration, flush_logs, logs, port,
     };
 
     #[pymodule_export]
@@ -41,6 +41,11 @@ mod _native {
 #[pyfunction]
 fn connect(url: Option<&str>, options: &str, environment: &str) -> Outcome<Client> {
     HOST.connect(url, options, environment).map(Client).into()
+}
+
+#[pyfunction]
+fn duration(name: &str, options: &str) -> Outcome<f64> {
+    HOST.duration(name, options).into()
 }
 
 #[pyfunction]
@@ -127,10 +132,6 @@ impl Client {
 
     fn job(&self, name: String, timing: &str, options: &str) -> Outcome<Lock> {
         self.0.job(name, timing, options).map(Lock).into()
-    }
-
-    fn warning(&self) -> Option<&str> {
-        self.0.warning()
     }
 
     fn will_connect(&self) -> bool {
@@ -227,6 +228,10 @@ impl Guard {
 
     const fn is_renewed(&self) -> bool {
         self.0.is_renewed()
+    }
+
+    fn is_exclusive(&self) -> bool {
+        self.0.is_exclusive()
     }
 
     const fn ttl(&self) -> f64 {

@@ -17,6 +17,7 @@ use crate::{
     random::Random,
     request::Defaults,
     runtime::{self, OwnThread, Placement},
+    variables::Variables,
 };
 
 /// Configures a [`Client`]. Finish with [`connect`](Self::connect) or [`build`](Self::build).
@@ -36,7 +37,8 @@ pub struct ClientBuilder {
     runtime: RuntimeChoice,
     defers_delivery: bool,
     bounds_waits: bool,
-    token_base: u64,
+    token_base: Option<u64>,
+    variables: Variables,
     meter: Meter,
     random: Random,
 }
@@ -71,7 +73,8 @@ impl Default for ClientBuilder {
             runtime: RuntimeChoice::Default,
             defers_delivery: false,
             bounds_waits: true,
-            token_base: 0,
+            token_base: None,
+            variables: Variables::read(|name| std::env::var(name).ok()),
             meter: Meter::default(),
             random: Random::system(),
         }
@@ -84,6 +87,13 @@ impl ClientBuilder {
     /// `/locks` on ZooKeeper, and none on other stores. `memory:` ignores it.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
+        self
+    }
+
+    /// For language bindings, whose environment can be a copy of the process's.
+    #[doc(hidden)]
+    pub fn variables(mut self, get: impl Fn(&str) -> Option<String>) -> Self {
+        self.variables = Variables::read(get);
         self
     }
 
@@ -154,7 +164,8 @@ impl ClientBuilder {
     }
 
     /// The acquire timeout of locks that set none with [`with_wait`](crate::Lock::with_wait).
-    /// Default: a year. In a server, keep it shorter than the timeout of its callers.
+    /// Default: a year. In a server, keep it shorter than the timeout of its callers. Elections and
+    /// jobs ignore it.
     pub const fn wait(mut self, limit: Duration) -> Self {
         self.wait = limit;
         self
@@ -232,7 +243,7 @@ impl ClientBuilder {
     /// After moving locks to another store, pass at least the last fencing token of the old one, so
     /// that resources accept the new tokens. All clients of a lock must use the same base.
     pub const fn token_base(mut self, base: u64) -> Self {
-        self.token_base = base;
+        self.token_base = Some(base);
         self
     }
 
@@ -256,7 +267,8 @@ impl ClientBuilder {
     ///
     /// `Invalid` for a URL or setting that is not allowed, `Unavailable` when the store does not
     /// answer within [`connect_timeout`](Self::connect_timeout), `Denied` when it refuses this
-    /// user.
+    /// user. `Invalid` also if `LEASEHOLD_PREFIX` or `LEASEHOLD_TOKEN_BASE` would be ignored: set
+    /// [`prefix`](Self::prefix) or [`token_base`](Self::token_base), or call [`Client::from_env`].
     ///
     /// # Cancel safety
     ///
@@ -266,7 +278,7 @@ impl ClientBuilder {
     }
 
     pub(crate) async fn attempt(self, url: &str, retry: &mut RetryState) -> Result<Client> {
-        self.defaults(Ttl::DEFAULT)?;
+        self.check_settings(url)?;
         let url = self.with_own_password(url)?;
         // The others name their file themselves, or have no place.
         let store = url.contains("://").then(|| {
@@ -353,8 +365,16 @@ impl ClientBuilder {
 
     /// Validates the settings and `url` without connecting.
     pub(crate) fn check(&self, url: &str) -> Result<()> {
-        self.defaults(Ttl::DEFAULT)?;
+        self.check_settings(url)?;
         connect::check(&self.with_own_password(url)?, &self.options())
+    }
+
+    fn check_settings(&self, url: &str) -> Result<()> {
+        self.defaults(Ttl::DEFAULT)?;
+        let mut ignored = self.variables.clone();
+        ignored.prefix.take_if(|_| self.prefix.is_some());
+        ignored.token_base.take_if(|_| self.token_base.is_some());
+        ignored.check(url)
     }
 
     /// Uses a store that is already open.
@@ -421,7 +441,7 @@ impl ClientBuilder {
             },
         };
         let _context = runtime.enter();
-        let backend = match self.token_base {
+        let backend = match self.token_base.unwrap_or(0) {
             0 => backend,
             base => Arc::new(TokenBase::new(backend, base, runtime.clone())),
         };
@@ -441,7 +461,7 @@ impl ClientBuilder {
                 "timeouts must be greater than zero",
             ));
         }
-        if self.token_base > TokenBase::MAX {
+        if self.token_base > Some(TokenBase::MAX) {
             return Err(Error::new(
                 ErrorKind::Invalid,
                 "the token base must be at most 2^52, so that fencing tokens stay below 2^53",

@@ -6,7 +6,7 @@ use crate::{
     backend::{Backend, Capabilities, Failure},
     builder::ClientBuilder,
     clock::Clock,
-    driver::{Driver, adopt},
+    driver::{Driver, adopt, adoption_marker},
     error::{Error, ErrorKind, Result},
     guard::Guard,
     lease::Lease,
@@ -221,23 +221,25 @@ impl Client {
     /// Safe: it changes nothing.
     pub async fn list_partial(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
         let (mut entries, missing) = self.scan(prefix).await?;
-        entries.retain(|it| !crate::jobs::is_companion(it));
+        entries.retain(|it| {
+            !crate::jobs::is_companion(it) && !it.name.starts_with(adoption_marker::PREFIX)
+        });
         Ok((entries, missing))
     }
 
     /// Takes over a lease that another process gave out with [`Guard::into_lease`]: it is set to
-    /// its full TTL and renewed from here on. Only one process may adopt a lease. If two do, either
-    /// guard releases it, and the other notices the loss late.
+    /// its full TTL and renewed from here on. Only one guard at a time can adopt a lease.
     ///
     /// # Errors
     ///
-    /// `Lost` when the lease is over; `Conflict` when this client has adopted it already;
-    /// `Unavailable`, `Ambiguous`, `Denied`. After an error the lease is as it was, or lengthened
-    /// once.
+    /// `Busy` while another client has adopted it, also if that client has crashed; `Conflict` when
+    /// this client has; `Lost` when the lease is over; `Unavailable`, `Ambiguous`, `Denied`. After an
+    /// error the lease is as it was, or lengthened once.
     ///
     /// # Cancel safety
     ///
-    /// Safe: the lease may have been lengthened once, and can be adopted again.
+    /// Safe: the lease may have been lengthened once. It can be adopted again as soon as the clean-up
+    /// in the background has reached the store.
     pub async fn adopt(&self, lease: Lease) -> Result<Guard> {
         self.adopt_with(lease, self.defaults.renew).await
     }

@@ -121,7 +121,8 @@ impl Election {
     }
 
     /// Stands for election and waits until this candidate leads, as long as
-    /// [`with_wait`](Self::with_wait) says; then publishes `value`.
+    /// [`with_wait`](Self::with_wait) says; then publishes `value`. The client's default wait does
+    /// not apply.
     ///
     /// # Errors
     ///

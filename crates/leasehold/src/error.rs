@@ -47,6 +47,7 @@ struct Inner {
     store: Option<Arc<str>>,
     holder: Option<Holder>,
     loss: Option<Loss>,
+    work_finished: bool,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -60,6 +61,7 @@ impl Error {
             store: None,
             holder: None,
             loss: None,
+            work_finished: false,
             source: None,
         }))
     }
@@ -108,6 +110,13 @@ impl Error {
         self
     }
 
+    /// The same error, for work that ran to its end all the same.
+    pub(crate) fn after_finished_work(mut self) -> Self {
+        self.0.work_finished = true;
+        self.0.message.push_str(", but the work had finished");
+        self
+    }
+
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.0.hint = Some(hint.into());
         self
@@ -151,6 +160,14 @@ impl Error {
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.0.loss
+    }
+
+    /// Whether the work of [`run_fallible`](crate::Lock::run_fallible) had returned `Ok`, or that of
+    /// [`run`](crate::Lock::run) had returned, although its lock was lost. A retry would repeat it.
+    /// Otherwise the work did not start, or was cancelled at an `.await`.
+    #[must_use]
+    pub const fn work_finished(&self) -> bool {
+        self.0.work_finished
     }
 
     /// Who held the lock, where that is known.

@@ -11,7 +11,7 @@ use leasehold_core::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    driver::{caller::Caller, convert, release, renew::extend},
+    driver::{adoption_marker, caller::Caller, convert, release, renew::extend},
     error::{Error, Result},
     jobs::RunState,
     lease::Lease,
@@ -267,7 +267,9 @@ impl Guard {
     ///
     /// Safe: the store may have lengthened the lease, the deadline here is then the earlier one.
     pub async fn extend(&self, ttl: Duration) -> Result<Instant> {
-        extend::extend(&self.caller, Ttl::new(ttl)?).await
+        let ttl = Ttl::new(ttl)?;
+        adoption_marker::cover(&self.caller, ttl).await?;
+        extend::extend(&self.caller, ttl).await
     }
 
     /// Publishes `note` about this holder, now and with every renewal.

@@ -136,7 +136,7 @@ impl LazyClient {
             return client.acquire(request).await;
         }
         request.validate()?;
-        let wait = request.wait.unwrap_or(self.0.builder.wait);
+        let wait = request.wait_or(self.0.builder.wait);
         let deadline = CLOCK.now().after(wait);
         let client = self.get_within(wait).await?;
         let mut request = request.clone();

@@ -121,6 +121,7 @@ mod semaphore;
 mod shared_guard;
 mod task;
 mod terms;
+mod variables;
 
 pub use builder::ClientBuilder;
 pub use client::Client;

@@ -112,7 +112,8 @@ impl Lock {
     /// # Errors
     ///
     /// The work's error if it returned one. Otherwise those of [`acquire`](Self::acquire), or `Lost`
-    /// if the lock was lost before its release, even if the work had finished.
+    /// if the lock was lost before its release, even if the work had finished. Check
+    /// [`Error::work_finished`] before you retry.
     ///
     /// # Cancel safety
     ///

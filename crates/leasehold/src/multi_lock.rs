@@ -65,7 +65,7 @@ impl Client {
             return Err(Error::new(ErrorKind::Unsupported, reason)
                 .with_hint("see the capability table in docs/choosing-a-backend.md"));
         }
-        let wait = request.wait.unwrap_or(self.defaults().wait);
+        let wait = request.wait_or(self.defaults().wait);
         let guard = match &asks[..] {
             [ask] if request.confirm_expiry => {
                 Guard::new(Box::pin(take_if_free(self, ask, MAX_POLL)).await?).into()

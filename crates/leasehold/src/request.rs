@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{Label, Mode, Name, NameError, Ttl, lease::Renew};
 
 use crate::{
-    driver::acquire::spec::LockSpec,
+    driver::acquire::{LONGEST_WAIT, spec::LockSpec},
     error::{Error, ErrorKind, Result},
 };
 
@@ -31,6 +31,7 @@ pub struct LockRequest {
     /// See [`Lock::with_min_hold`](crate::Lock::with_min_hold).
     pub min_hold: Option<Duration>,
     /// Makes this a [campaign](crate::Election::campaign) that publishes the value once elected.
+    /// It ignores the client's default wait.
     pub leader_value: Option<String>,
     /// Replaces waiting with a non-blocking attempt that a crashed holder does not defeat. On SQL
     /// databases, buckets and Kubernetes, it repeats the attempt while the holder seems expired,
@@ -79,6 +80,15 @@ impl LockRequest {
     /// `Invalid` for a bad name or setting, or for settings that cannot be combined.
     pub fn validate(&self) -> Result<()> {
         self.asks(None).map(drop)
+    }
+
+    /// How long to wait. A standby waits as long as the leader lives, whatever the client's default.
+    pub(crate) fn wait_or(&self, default: Duration) -> Duration {
+        let default = match self.leader_value {
+            Some(_) => LONGEST_WAIT,
+            None => default,
+        };
+        self.wait.unwrap_or(default)
     }
 
     /// One validated request per name.

@@ -56,9 +56,9 @@ pub(crate) fn flatten<T, E: From<Error>>(
 /// [`flatten`] for a job, which may have been skipped.
 #[allow(clippy::type_complexity, reason = "that of `OncePer::run`")]
 pub(crate) fn flatten_job<T, E: From<Error>>(
-    outcome: Result<Option<Result<T, E>>, RunError<Result<T, E>>>,
+    outcome: Result<Result<Option<T>, E>, RunError<Result<T, E>>>,
 ) -> Result<Option<T>, E> {
-    outcome.transpose().map(flatten).transpose()
+    outcome.unwrap_or_else(|error| flatten(Err(error)).map(Some))
 }
 
 /// Releases what was held by work that has ended. It fails only if the lock had been lost: that the
@@ -106,9 +106,8 @@ impl<T> RunError<T> {
 impl<T> From<RunError<T>> for Error {
     fn from(failed: RunError<T>) -> Self {
         match failed {
-            RunError::Lost(error)
-            | RunError::LostAfter(_, error)
-            | RunError::NotAcquired(error) => error,
+            RunError::Lost(error) | RunError::NotAcquired(error) => error,
+            RunError::LostAfter(_, error) => error.after_finished_work(),
         }
     }
 }

@@ -92,7 +92,7 @@ macro_rules! terms {
     (settings $kind:ty) => {
         impl $kind {
             /// How long to wait for a busy lock or an unavailable store. Default: the client's
-            /// setting, which defaults to a year.
+            /// setting, which defaults to a year. Elections ignore that setting.
             ///
             /// The client makes at least one attempt, and gives the store a second to respond. A
             /// limit of zero is therefore a non-blocking attempt whose error names the holder.

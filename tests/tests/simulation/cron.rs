@@ -57,7 +57,7 @@ fn job(client: &Client, expression: &str) -> OncePer {
 async fn call(job: &OncePer) -> Option<Duration> {
     let since = |at: SystemTime| at.duration_since(new_year()).unwrap();
     let work = job.run(async |guard| Ok::<_, ()>(guard.occurrence().map(since)));
-    Some(work.await.unwrap()?.unwrap().unwrap_or(Duration::MAX))
+    Some(work.await.unwrap().unwrap()?.unwrap_or(Duration::MAX))
 }
 
 async fn start(job: &OncePer, manual: bool) -> leasehold::Result<Option<JobGuard>> {
@@ -197,10 +197,7 @@ async fn retries_go_on_until_a_success_which_may_be_manual_and_leave_few_markers
         let retried = async |at| job(&fleet.at(at).await, "@daily").with_retry_failed(true);
         for minute in 0..10 {
             let job = retried(MINUTE * minute).await;
-            assert_eq!(
-                job.run(async |_| Err::<(), _>(())).await.unwrap(),
-                Some(Err(()))
-            );
+            assert_eq!(job.run(async |_| Err::<(), _>(())).await.unwrap(), Err(()));
         }
         let markers = fleet.client().inspect("leasehold-run.job").await.unwrap();
         assert_eq!(markers.holders.len(), 2);
@@ -315,7 +312,7 @@ async fn a_failed_run_leaves_a_minimum_hold_unless_it_is_retried() {
         let client = fleet.client();
         let job = job(&client, "@daily").with_retry_failed(retries);
         let ran = job.run(async |_| Err::<(), _>("failed")).await;
-        assert_eq!(ran.unwrap(), Some(Err("failed")));
+        assert_eq!(ran.unwrap(), Err("failed"));
         let holders = client.inspect("job").await.unwrap().holders;
         let kind = holders.first().map(|it| it.kind);
         assert_eq!(kind, (!retries).then_some(HolderKind::Kept));

@@ -172,7 +172,7 @@ impl Fleet {
 async fn succeed(job: &OncePer) {
     assert_eq!(
         job.run(async |_| Ok::<_, ()>(7)).await.unwrap(),
-        Some(Ok(7))
+        Ok(Some(7))
     );
 }
 
@@ -342,7 +342,7 @@ fn the_blocking_api_records_a_job() {
         (Err(()), JobOutcome::Failed),
         (Ok(()), JobOutcome::Succeeded),
     ] {
-        assert_eq!(job.run(|_| result).unwrap(), Some(result));
+        assert_eq!(job.run(|_| result).unwrap(), result.map(Some));
         assert_eq!(client.jobs("").unwrap()[0].last_run.outcome, outcome);
     }
     assert_eq!(client.list("").unwrap().len(), 1);

@@ -364,16 +364,16 @@ async fn work_that_fails_or_is_cancelled_can_be_retried() {
     let cancelled = run(Ok(()));
     sleep(MINUTE / 2).await;
     cancelled.abort();
-    assert_eq!(run(Err(())).await.unwrap(), Some(Err(())));
-    assert_eq!(run(Ok(())).await.unwrap(), Some(Ok(())));
-    assert_eq!(run(Ok(())).await.unwrap(), None);
+    assert_eq!(run(Err(())).await.unwrap(), Err(()));
+    assert_eq!(run(Ok(())).await.unwrap(), Ok(Some(())));
+    assert_eq!(run(Ok(())).await.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hold_left_by_a_longer_period_is_reported() {
     let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
     let work = async |_: &_| Ok::<_, ()>(());
-    lock.once_per(7 * DAY).run(work).await.unwrap();
+    lock.once_per(7 * DAY).run(work).await.unwrap().unwrap();
     sleep(DAY).await;
     let daily = lock.once_per(DAY).run(work).await;
     assert!(

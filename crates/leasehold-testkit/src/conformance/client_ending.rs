@@ -145,6 +145,28 @@ pub async fn a_lease_is_handed_over_as_text(store: &Store) {
     );
 }
 
+/// A queue delivers one lease to two workers. A further hand-over lets the next one adopt it.
+pub async fn only_one_guard_at_a_time_adopts_a_lease(store: &Store) {
+    let (one, two) = (client(store).await, client(store).await);
+    if super::lacks(one.capabilities().detach, "detach") {
+        return;
+    }
+    let guard = one.lock("twice").with_ttl(LONG).acquire().await.unwrap();
+    let lease = guard.into_lease().await.unwrap();
+    let first = one.adopt(lease.clone()).await.unwrap();
+    let error = two.adopt(lease.clone()).await.unwrap_err();
+    assert_eq!(
+        (error.kind(), error.lock_name()),
+        (ErrorKind::Busy, Some("twice"))
+    );
+    let second = two.adopt(first.into_lease().await.unwrap()).await.unwrap();
+    let error = one.adopt(lease.clone()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Busy);
+    second.release().await.unwrap();
+    let error = one.adopt(lease).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Lost);
+}
+
 /// A lease whose lock passed on is not adopted, and the new holder keeps it.
 pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);

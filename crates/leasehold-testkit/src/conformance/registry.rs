@@ -161,6 +161,7 @@ register! {
         b26_a_panic_releases
         a_shutdown_releases_everything
         a_lease_is_handed_over_as_text
+        only_one_guard_at_a_time_adopts_a_lease
         b02_a_lease_that_ended_is_not_adopted
         b02_an_adopted_guard_is_told_to_release
         a_lease_is_renewed_and_released_where_it_is

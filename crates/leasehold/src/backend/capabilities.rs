@@ -45,6 +45,8 @@ pub struct Capabilities {
     pub networked: bool,
     /// The TTL of locks that ask for none of their own.
     pub ttl: Ttl,
+    /// The longest TTL that it grants.
+    pub max_ttl: Ttl,
     /// After how many milliseconds those who watch all locks may list them again: seldom where each
     /// request is paid for.
     pub watch_every_ms: u32,
@@ -73,6 +75,7 @@ impl Capabilities {
             reuses_keys: false,
             networked: false,
             ttl: Ttl::DEFAULT,
+            max_ttl: Ttl::MAX,
             watch_every_ms: 1000,
         }
     }

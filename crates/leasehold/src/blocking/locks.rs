@@ -50,9 +50,10 @@ impl OncePer {
     pub fn run<T, E>(
         &self,
         work: impl FnOnce(&Guard) -> Result<T, E>,
-    ) -> Result<Option<Result<T, E>>, RunError<Result<T, E>>> {
+    ) -> Result<Result<Option<T>, E>, RunError<Result<T, E>>> {
         let call = block_on(self.0.call()).map_err(RunError::NotAcquired)?;
-        call.into_run().map(|run| run_job(run, work)).transpose()
+        let ran = call.into_run().map(|run| run_job(run, work));
+        Ok(ran.transpose()?.transpose())
     }
 
     /// Runs `work` as a [manual run](crate::OncePer::call_now), which is never skipped.

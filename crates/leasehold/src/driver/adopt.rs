@@ -10,7 +10,7 @@ use leasehold_core::{
 };
 
 use super::{
-    Driver,
+    Driver, adoption_marker,
     caller::{Caller, lost},
     release,
     state::{Inner, LockState},
@@ -28,6 +28,11 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     driver.check_accepting()?;
     let shared = &driver.shared;
     let caller = reserve(driver, lease, renew).await?;
+    // First, because a renewal would unbind the lease from another adopter, or keep a crashed
+    // one's lease alive.
+    let marker = Box::pin(adoption_marker::take(driver, lease)).await?;
+    marker.lock().is_adoption_marker = true;
+    caller.lock().adoption_marker = Some(Arc::new(marker));
     caller.lock().is_adopted = true;
     let sent = shared.clock.now();
     let ttl = detach(driver, lease, sent, "the adoption").await?;
@@ -77,6 +82,11 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let answer = state.lock().release.clone();
     let answer = answer.unwrap_or_else(|| Err(shared.no_answer("the release")));
     release::outcome(shared, &state, answer)
+}
+
+/// Releases `lease` in the background.
+pub(super) fn abandon(driver: &Driver, lease: &Lease) {
+    let _ = begin(driver, lease, Renew::Never, Event::ReleaseLease);
 }
 
 /// Waits until no other call of this client adopts or renews `lease`. A renewal beside an adoption

@@ -5,7 +5,7 @@ use leasehold_core::{
     lifecycle::{Conversion, Event},
 };
 
-use super::caller::Caller;
+use super::{Driver, adopt, caller::Caller, release};
 use crate::{error::Result, lease::Lease};
 
 /// Detaches the lease from this process, and returns it for another to adopt.
@@ -13,16 +13,37 @@ pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
     let call = guard.call(Event::Convert(Conversion::HandOver))?;
     // A client that released this lease by its key alone would remove the key's next owner.
     guard.driver.shared.retire_key(&guard.name, &guard.owner);
+    let marker = guard.lock().adoption_marker.clone();
     send(&call, Conversion::HandOver).await?;
-    let lifecycle = &guard.lock().lifecycle;
-    Ok(Lease {
-        name: guard.name.clone(),
-        owner: guard.owner.clone(),
-        mode: lifecycle.terms().mode,
-        token: lifecycle.token(),
-        ttl: lifecycle.lease().ttl(),
-        min_hold: lifecycle.terms().min_hold,
-    })
+    let lease = {
+        let lifecycle = &guard.lock().lifecycle;
+        Lease {
+            name: guard.name.clone(),
+            owner: guard.owner.clone(),
+            mode: lifecycle.terms().mode,
+            token: lifecycle.token(),
+            ttl: lifecycle.lease().ttl(),
+            min_hold: lifecycle.terms().min_hold,
+        }
+    };
+    if let Some(marker) = marker {
+        let mut undelivered = Undelivered(&guard.driver, Some(&lease));
+        // The next adopter needs the marker. A release that fails is retried in the background.
+        let _ = Box::pin(release::release(&marker)).await;
+        undelivered.1 = None;
+    }
+    Ok(lease)
+}
+
+/// Releases a lease if its hand-over is cancelled before the caller has it.
+struct Undelivered<'a>(&'a Driver, Option<&'a Lease>);
+
+impl Drop for Undelivered<'_> {
+    fn drop(&mut self) {
+        if let Some(lease) = self.1 {
+            adopt::abandon(self.0, lease);
+        }
+    }
 }
 
 /// Turns a writer into a reader. The guard is dropped if this fails or is cancelled.

@@ -33,6 +33,7 @@ use crate::{
 pub(crate) mod acquire;
 mod admission;
 pub(crate) mod adopt;
+pub(crate) mod adoption_marker;
 pub(crate) mod caller;
 pub(crate) mod convert;
 mod demand;

@@ -17,6 +17,7 @@ use leasehold_core::{
 use tokio::sync::Notify;
 
 use super::{
+    caller::Caller,
     progress::InFlightGuard,
     release::{queued::Key, reaper::Job},
     shared::Shared,
@@ -49,6 +50,10 @@ pub(crate) struct Inner {
     pub(super) is_adopted: bool,
     /// The store has given it a place in the queue.
     pub(super) has_queued: bool,
+    /// Keeps others from adopting the lease, until this owner is forgotten.
+    pub(super) adoption_marker: Option<Arc<Caller>>,
+    /// This owner is such a marker, so it ends after its lease, and not by a shutdown.
+    pub(super) is_adoption_marker: bool,
     pub(super) origin: Option<Origin>,
     /// A runtime has shut down under this guard, so it is not renewed any more.
     pub(super) is_orphaned: bool,
@@ -102,6 +107,8 @@ impl LockState {
                 note: None,
                 is_adopted: false,
                 has_queued: false,
+                adoption_marker: None,
+                is_adoption_marker: false,
                 origin: None,
                 is_orphaned: false,
                 release: None,
@@ -224,6 +231,7 @@ impl Shared {
             self.queued.remove(&key);
         }
         let signals = has_ended.then(|| inner.signals.due(state, actions.signal_loss));
+        let marker = inner.adoption_marker.take_if(|_| actions.forget);
         drop(inner);
         if actions.reschedule {
             self.schedule.plan(state);
@@ -251,8 +259,7 @@ impl Shared {
         if actions.wake || ends_use {
             state.changed.notify_waiters();
         }
-        drop(signals);
-        drop(release);
+        drop((signals, release, marker));
         actions.refusal.map_or(Ok(()), Err)
     }
 
@@ -264,7 +271,9 @@ impl Shared {
     /// Reports `event` for every owner of this client.
     pub(super) fn broadcast(self: &Arc<Self>, event: Event) {
         for state in self.registry.all() {
-            self.report(&state, event);
+            if !matches!(event, Event::Shutdown) || !state.lock().is_adoption_marker {
+                self.report(&state, event);
+            }
         }
     }
 }

@@ -35,9 +35,9 @@ use crate::{
 /// const WEEK: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
 /// let job = client.lock("report").once_per(WEEK).with_retry_failed(true);
 /// let run = async |result: Result<u8, &'static str>| job.run(async |_| result).await;
-/// assert_eq!(run(Err("disk full")).await?, Some(Err("disk full")));
-/// assert_eq!(run(Ok(1)).await?, Some(Ok(1)));
-/// assert_eq!(run(Ok(2)).await?, None);
+/// assert_eq!(run(Err("disk full")).await?, Err("disk full"));
+/// assert_eq!(run(Ok(1)).await?, Ok(Some(1)));
+/// assert_eq!(run(Ok(2)).await?, Ok(None));
 /// # Ok(())
 /// # }
 /// ```

@@ -33,7 +33,11 @@ pub use self::{
     skip::{JobSkip, SkipReason},
 };
 pub(crate) use self::{
-    holder::longest_lifetime, job::Timing, manual::ManualRuns, state::RunState, wire::is_companion,
+    holder::longest_lifetime,
+    job::Timing,
+    manual::ManualRuns,
+    state::RunState,
+    wire::{fnv, is_companion},
 };
 
 #[cfg(feature = "cron")]

@@ -11,7 +11,8 @@ use crate::{
 impl OncePer {
     /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
     ///
-    /// A `?` after it ignores the work's error, unlike after [`run_fallible`](Self::run_fallible).
+    /// The outer `Result` is the lock's, and the inner one is the work's, so that the compiler warns
+    /// if you ignore either. [`run_fallible`](Self::run_fallible) merges them.
     ///
     /// # Errors
     ///
@@ -23,13 +24,13 @@ impl OncePer {
     pub async fn run<T, E, F>(
         &self,
         work: F,
-    ) -> Result<Option<Result<T, E>>, RunError<Result<T, E>>>
+    ) -> Result<Result<Option<T>, E>, RunError<Result<T, E>>>
     where
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
         match self.call().await.map_err(RunError::NotAcquired)? {
-            JobCall::Run(run) => Self::supervise(run, work).await.map(Some),
-            JobCall::Skipped(_) => Ok(None),
+            JobCall::Run(run) => Ok(Self::supervise(run, work).await?.map(Some)),
+            JobCall::Skipped(_) => Ok(Ok(None)),
         }
     }
 

@@ -367,7 +367,8 @@ pub(super) fn field<'a>(fields: &[&'a str], key: &str) -> Option<&'a str> {
     fields.iter().find_map(|it| it.strip_prefix(key))
 }
 
-fn fnv(text: &str) -> u128 {
+/// The 128-bit FNV-1a hash of `text`.
+pub(crate) fn fnv(text: &str) -> u128 {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let mix = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul(PRIME);

@@ -48,7 +48,7 @@ async fn a_late_start_retries_a_failure_but_no_success_whose_marker_is_lost() {
     for (succeeds, fleet) in both_ways() {
         let job = fleet.hourly(Duration::ZERO).await.with_retry_failed(true);
         let work = job.run(async |_| succeeds.then_some(()).ok_or(()));
-        assert!(work.await.unwrap().is_some());
+        assert_ne!(work.await.unwrap(), Ok(None));
         fleet.remove("leasehold-run.job").await;
         assert!(!fleet.starts_late(MINUTE * 2, false).await);
         assert_eq!(fleet.starts_late(MINUTE * 3, true).await, !succeeds);

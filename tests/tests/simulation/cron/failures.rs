@@ -83,7 +83,7 @@ async fn a_job_that_stops_running_fails_its_check_for_a_year() {
                 .run(async |_| Err::<(), _>(()))
                 .await
                 .unwrap()
-                .is_some()
+                .is_err()
         );
         fleet.at(DAY * 365).await;
         let monitor = fleet.process(fleet.now());

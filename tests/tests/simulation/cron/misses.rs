@@ -54,7 +54,7 @@ async fn a_monitor_with_a_wrong_clock_sees_a_miss_however_short_the_run() {
                 sleep(length).await;
                 Ok::<_, ()>(())
             });
-            assert_eq!(work.await.unwrap(), Some(Ok(())));
+            assert_eq!(work.await.unwrap(), Ok(Some(())));
             let monitor = fleet.process(fleet.now() + HOUR * 3).client;
             let record = monitor.job("job").await.unwrap().unwrap();
             assert!(record.has_missed(), "{length:?}");

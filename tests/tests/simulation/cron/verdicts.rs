@@ -53,7 +53,7 @@ async fn a_failure_outlasts_the_success_of_a_longer_period() {
             .with_record(true)
             .run(async |_| Err::<(), _>(()))
             .await;
-        assert_eq!(failed.unwrap(), Some(Err(())));
+        assert_eq!(failed.unwrap(), Err(()));
         assert_eq!(
             fleet
                 .client()

@@ -25,7 +25,7 @@ async fn crash(lock: &Lock, age: Duration) {
 /// Whether the job ran.
 async fn run(job: &OncePer) -> bool {
     let outcome = job.run(async |_| Ok::<_, ()>(())).await;
-    outcome.unwrap().is_some()
+    outcome.unwrap().unwrap().is_some()
 }
 
 /// The seconds for which a run that waited `ttl` for a crashed holder keeps its name.

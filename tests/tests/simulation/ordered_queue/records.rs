@@ -89,7 +89,7 @@ async fn a_result_is_recorded_once_after_an_outage_at_any_step() {
                 link.script(outage);
                 Ok::<_, ()>(())
             };
-            job.run(async move |_| work.await).await.unwrap();
+            job.run(async move |_| work.await).await.unwrap().unwrap();
             sleep(length + TTL).await;
             let case = format!("{length:?} from request {step}");
             let before = cluster.server.with(|it| it.keys_read());

@@ -91,6 +91,43 @@ async fn work_does_not_resume_after_a_pause_at_an_await() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_loss_says_whether_the_work_finished() {
+    for finishes in [true, false] {
+        let store = Memory::new();
+        let lock = Client::new(store.clone()).unwrap().lock("job");
+        let ran = lock.run_fallible(async |_| {
+            store.advance(PAUSE);
+            if !finishes {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, leasehold::Error>(())
+        });
+        let error = ran.await.unwrap_err();
+        assert_eq!(
+            (error.kind(), error.work_finished()),
+            (ErrorKind::Lost, finishes)
+        );
+        assert_eq!(error.to_string().contains("had finished"), finishes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_ignores_the_default_wait_of_its_client() {
+    let wait = Duration::from_secs(1);
+    let client = Client::builder().wait(wait).build(Memory::new()).unwrap();
+    let election = client.election("job");
+    let leader = election.campaign("leader").await.unwrap();
+    let impatient = election.clone().with_wait(wait).campaign("impatient").await;
+    assert_eq!(impatient.unwrap_err().kind(), ErrorKind::Busy);
+    let resign = async {
+        sleep(PAUSE).await;
+        leader.resign().await.unwrap();
+    };
+    let (standby, ()) = tokio::join!(election.campaign("standby"), resign);
+    standby.unwrap().check().unwrap();
+}
+
 #[test]
 fn blocking_work_is_no_success_after_a_pause() {
     for (api, store, _) in columns() {

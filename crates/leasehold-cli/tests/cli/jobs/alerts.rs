@@ -155,7 +155,7 @@ fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
                 .lock(format!("job/{number}"))
                 .once_per(Duration::from_secs(3600));
             job.with_record(true)
-                .run(async |_| Ok::<_, ()>(()))
+                .run_fallible(async |guard| guard.check())
                 .await
                 .unwrap();
         }

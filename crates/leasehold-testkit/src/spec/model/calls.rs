@@ -23,6 +23,7 @@ impl Model {
             guard = lock.guards.len().saturating_sub(1);
             was_open = lock.guards.last().is_some_and(|it| it.is_open);
             step.name = lock.terms.name.clone();
+            lock.adoptions += usize::from(call == Call::Adopt);
             match call {
                 Call::Acquire | Call::Proclaim => lock.values.push((step.value.clone(), None)),
                 Call::Abort => (lock.is_aborted, step.client) = (true, lock.terms.client),
@@ -98,6 +99,7 @@ impl Model {
                     _ => {
                         let is_excused = match code.as_str() {
                             "unsupported" => !is_supported,
+                            "busy" => step.call == Call::Adopt && self.may_be_marked(call),
                             "unavailable" | "ambiguous" | "closed" => self.may_fail(call, now),
                             // A lock ended before a leader's value was published, or while a
                             // multi-lock waited for the next.
@@ -124,6 +126,12 @@ impl Model {
             }
         }
         Ok(())
+    }
+
+    /// Whether another adoption of the lease of `call` may have its marker. That outlasts a crash,
+    /// and is released in the background after a guard or a failed adoption.
+    fn may_be_marked(&self, call: &Begun) -> bool {
+        self.locks[&call.step.lock].adoptions > 1
     }
 
     /// Notes all that a call may have done whose outcome is unknown.

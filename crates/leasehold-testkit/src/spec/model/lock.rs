@@ -44,6 +44,8 @@ pub(super) struct Lock {
     pub(super) expires: Ms,
     /// The clients that have begun to release it, and when.
     pub(super) releases: Vec<(usize, Ms)>,
+    /// How many adoptions have begun.
+    pub(super) adoptions: usize,
     /// The clients that have adopted it or closed its guard, and when that ended.
     pub(super) claims: Vec<(usize, Ms)>,
     /// Somebody other than its newest guard may have released it.

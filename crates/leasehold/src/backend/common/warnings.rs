@@ -66,8 +66,9 @@ impl Acknowledged {
         };
         let splits_word =
             prefix.ends_with(char::is_alphanumeric) && rest.starts_with(char::is_alphanumeric);
-        // The user cannot change the names of job records and run markers.
-        let is_reserved = name.starts_with("leasehold-job.") || name.starts_with("leasehold-run.");
+        // The user cannot change the names of job records and markers.
+        let reserved = ["leasehold-job.", "leasehold-run.", "leasehold-adopted."];
+        let is_reserved = reserved.iter().any(|it| name.starts_with(it));
         if splits_word || is_reserved || self.0.contains(DOUBLE_PREFIX) {
             return;
         }

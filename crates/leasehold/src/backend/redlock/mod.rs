@@ -177,6 +177,7 @@ impl Backend for Redlock {
         capabilities.detach = true;
         capabilities.fresh_owners = true;
         capabilities.networked = true;
+        capabilities.max_ttl = leasehold_core::Ttl::clamped(self.nodes.settings.max_ttl);
         capabilities
     }
 

@@ -69,6 +69,7 @@ impl Driver {
 pub(in crate::driver) const fn is_in_use(inner: &Inner) -> bool {
     let lifecycle = &inner.lifecycle;
     match lifecycle.phase() {
+        _ if inner.is_adoption_marker => false,
         Phase::Converting(_) => true,
         Phase::Lost => matches!(lifecycle.lease().state(), State::Lost(Loss::Revoked)),
         _ => lifecycle.is_held(),

@@ -159,10 +159,10 @@ async fn an_adoption_answered_too_late_is_no_guard() {
         Call::Detach,
         InjectedFault::Late(Duration::from_millis(950)),
     );
-    let told = bad.adopt(lease).await.expect_err("too late");
+    let told = bad.adopt(lease.clone()).await.expect_err("too late");
     assert_eq!(told.kind(), ErrorKind::Unavailable);
     bad.driver().shared.pending.idle().await;
-    assert_eq!(shaky.released(), 0, "it can be adopted again");
+    drop(good.adopt(lease).await.expect("it can be adopted again"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ async fn a_job_finishes_and_keeps_its_result() {
             client.clock().now() - begun
         };
         let (ran, waited) = tokio::join!(biased; work, drain);
-        assert_eq!(ran.unwrap(), Some(result));
+        assert_eq!(ran.unwrap(), result.map(Some));
         assert_eq!(waited.as_secs(), 60);
         let record = monitor.job("job").await.unwrap().unwrap();
         assert_eq!(record.last_run.outcome, outcome);

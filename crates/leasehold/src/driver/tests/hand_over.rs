@@ -7,8 +7,8 @@ use super::{
     shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
-    Client, ErrorKind,
-    backend::{Event, memory::Memory},
+    Client, ErrorKind, Lease,
+    backend::{Backend, Event, memory::Memory},
 };
 
 #[tokio::test(start_paused = true)]
@@ -70,4 +70,78 @@ async fn a_lease_whose_release_is_pending_can_be_released_but_not_adopted() {
     let again = client.adopt(lease.clone()).await;
     assert_eq!(again.expect_err("released").kind(), ErrorKind::Lost);
     client.release(lease).await.expect("still in the store");
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn lease(memory: &Memory) -> Lease {
+    let guard = client(memory).lock("job").acquire().await.expect("free");
+    guard.into_lease().await.expect("handed over")
+}
+
+async fn refusal(client: &Client, lease: &Lease) -> ErrorKind {
+    let adopted = client.adopt(lease.clone()).await;
+    adopted.expect_err("adopted twice").kind()
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_after_an_adopter_s_crash_get_busy_and_then_lost() {
+    // The lease is extended by nobody, before the adoption, or by the adopter.
+    for (before, after) in [(1, 1), (600, 1), (1, 600)] {
+        let memory = Memory::new();
+        let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+        let retrying = client(&memory);
+        retrying.renew(&lease, before * SECOND).await.expect("held");
+        let crashing = Client::new(shaky.clone()).expect("a runtime is there");
+        let guard = crashing.adopt(lease.clone()).await.expect("held");
+        guard.extend(after * SECOND).await.expect("held");
+        tokio::time::sleep(19 * SECOND).await;
+        for call in [Call::Renew, Call::Release] {
+            (0..1000).for_each(|_| shaky.plan(call, InjectedFault::Unsent));
+        }
+        let mut kinds = Vec::new();
+        for _ in 0..300 {
+            kinds.push(refusal(&retrying, &lease).await);
+            tokio::time::sleep(5 * SECOND).await;
+        }
+        kinds.dedup();
+        assert_eq!(kinds, [ErrorKind::Busy, ErrorKind::Lost]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adoption_s_marker_is_not_listed_and_ends_with_a_shutdown() {
+    let memory = Memory::new();
+    let (lease, adopter) = (lease(&memory).await, client(&memory));
+    let _guard = adopter.adopt(lease).await.expect("held");
+    assert_eq!(adopter.list("").await.expect("answered").len(), 1);
+    let held = adopter.quiesce(SECOND).await.expect("answered");
+    assert_eq!(held.len(), 1, "{held:?}");
+    adopter.shutdown(SECOND).await.expect("released");
+    let left = Backend::list(&memory, "", None).await.expect("answered");
+    assert!(left.entries.is_empty(), "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_not_adopted_while_its_adopter_s_release_is_pending() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let adopter = Client::new(shaky.clone()).expect("a runtime is there");
+    let _guard = adopter.adopt(lease.clone()).await.expect("held");
+    shaky.break_off("job");
+    adopter.shutdown(SECOND).await.expect_err("not released");
+    assert_eq!(refusal(&client(&memory), &lease).await, ErrorKind::Busy);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_hand_over_that_is_cancelled_releases_the_lock() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let adopter = Client::new(shaky.clone()).expect("a runtime is there");
+    let guard = adopter.adopt(lease).await.expect("held");
+    shaky.plan(Call::Release, InjectedFault::Late(SECOND));
+    let cancelled = tokio::time::timeout(SECOND / 100, guard.into_lease()).await;
+    cancelled.expect_err("it waits for the marker's release");
+    adopter.driver().shared.pending.idle().await;
+    assert!(adopter.inspect("job").await.expect("answered").is_free());
 }

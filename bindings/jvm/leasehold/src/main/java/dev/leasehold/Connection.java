@@ -37,7 +37,6 @@ final class Connection {
     NativeLibrary.load();
     handle = connect(url, listeners.isEmpty() ? options : options.with("onEvent", true));
     store = handle.call("store").text();
-    handle.call("warning").optional(Json::text).ifPresent(it -> Logs.LOG.warn("{}", it));
     if (password != null) {
       Passwords.serve(handle.call("passwords").number(), password);
     }

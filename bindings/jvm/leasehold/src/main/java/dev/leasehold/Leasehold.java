@@ -153,8 +153,9 @@ public final class Leasehold implements AutoCloseable {
   }
 
   /**
-   * Takes over a lease from {@link Guard#intoLease} or the CLI. Only one process may adopt it.
+   * Takes over a lease from {@link Guard#intoLease} or the CLI.
    *
+   * @throws LockBusyException while another process has adopted it
    * @throws LockLostException if the lease has ended
    */
   public Guard adopt(Lease lease) throws InterruptedException {

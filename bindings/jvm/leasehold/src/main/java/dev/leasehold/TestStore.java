@@ -21,8 +21,7 @@ import java.util.concurrent.ConcurrentLinkedDeque;
 public final class TestStore implements AutoCloseable {
   private static final Deque<Connection> OPEN = new ConcurrentLinkedDeque<>();
 
-  // The settings suppress the warning about ignored environment variables.
-  private final Leasehold client = Leasehold.builder("memory:").prefix("").tokenBase(0).build();
+  private final Leasehold client = Leasehold.connect("memory:");
 
   private TestStore() {}
 

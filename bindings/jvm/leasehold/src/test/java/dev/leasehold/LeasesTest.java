@@ -18,6 +18,7 @@ class LeasesTest extends Fixture {
     assertThat(lease.toString()).doesNotContain(lease.encode());
     try (Guard adopted = client(it -> it).adopt(Lease.decode(lease.encode()))) {
       assertThat(adopted.fencingToken()).isEqualTo(guard.fencingToken());
+      assertThat(failure(locks.adoptAsync(lease))).isInstanceOf(LockBusyException.class);
     }
     assertThat(failure(locks.adoptAsync(lease))).isInstanceOf(LockLostException.class);
   }

@@ -194,13 +194,17 @@ class ProcessTest extends Fixture {
     locks.lock("busy").acquire();
     ProcessBuilder command = command(List.of(), Tidy.class);
     command.environment().putAll(Map.of("LEASEHOLD_URL", redis(), "LEASEHOLD_PREFIX", prefix));
-    assertThat(Jvm.run(command))
-        .contains("ignores LEASEHOLD_PREFIX", "call fromEnvironment()", "clean");
+    assertThat(Jvm.run(command)).contains("ignores LEASEHOLD_PREFIX", "clean");
   }
 
   static final class Tidy {
     public static void main(String[] arguments) throws Exception {
-      Leasehold.connect(arguments[0]); // never closed
+      try {
+        Leasehold.connect(arguments[0]);
+      } catch (InvalidArgumentException refusal) {
+        System.out.println(refusal.getMessage());
+      }
+      Leasehold.builder(arguments[0]).prefix("").build(); // never closed
       try (Leasehold locks =
           Leasehold.builderFromEnvironment()
               .listener(event -> {})

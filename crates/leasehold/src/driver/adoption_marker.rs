@@ -1,0 +1,92 @@
+//! The mutex that lets only one guard at a time adopt a lease.
+//!
+//! The guard's state owns it, and drops it once the lease has been released or handed over. After a
+//! crash it must outlast the lease, or a retry would get the fencing token of a holder that may only
+//! be paused.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::{
+    Holder, HolderKind, Label, Mode, Name, Ttl,
+    lease::{Loss, Renew},
+    lifecycle::Event,
+};
+
+use super::{
+    Driver,
+    acquire::{acquire, spec::LockSpec},
+    caller::{Caller, lost},
+    renew::extend::extend,
+};
+use crate::{
+    error::{Error, ErrorKind, Result},
+    jobs::fnv,
+    lease::Lease,
+};
+
+/// It keeps the name valid for Kubernetes.
+pub(crate) const PREFIX: &str = "leasehold-adopted.";
+
+/// Takes the marker of `lease`. Fails with `Busy` while another guard has it, and with `Lost` if the
+/// lease has ended meanwhile.
+pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> {
+    let shared = &driver.shared;
+    let until = shared.clock.now().after(shared.settings.call_timeout);
+    let status = shared.timeout(until, "the adoption", shared.inspect(&lease.name));
+    let holders = status.await.map_err(|it| shared.error(it))?.holders;
+    let is_own = |it: &&Holder| it.kind == HolderKind::Held && it.value == lease.owner.as_str();
+    let own = holders.iter().find(is_own);
+    // An earlier holder may have extended the lease beyond its TTL.
+    let left = own.and_then(|it| it.remaining).unwrap_or_default();
+    let spec = LockSpec {
+        name: Name::new(format!("{PREFIX}{:032x}", fnv(lease.owner.as_str())))?,
+        mode: Mode::Exclusive,
+        ttl: outlasting(driver, left.max(lease.ttl.get())),
+        renew: Renew::default(),
+        min_hold: None,
+        label: Label::default(),
+    };
+    match acquire(driver, &spec, Duration::ZERO).await {
+        Ok(marker) => {
+            marker.report(Event::Deliver);
+            Ok(marker)
+        }
+        Err(error) if error.kind() != ErrorKind::Busy => Err(error),
+        Err(error) if own.is_some() => Err(adopted_by(error.holder())),
+        Err(_) if holders.is_empty() => Err(lost(&lease.name, Loss::Missing)),
+        Err(_) => Err(lost(&lease.name, Loss::Taken)),
+    }
+}
+
+/// If `guard` was adopted, makes its marker outlast an extension to `ttl`.
+pub(crate) async fn cover(guard: &Caller, ttl: Ttl) -> Result<()> {
+    // In a forked child, before the first mutex.
+    guard.apply(Event::Check)?;
+    let Some(marker) = guard.lock().adoption_marker.clone() else {
+        return Ok(());
+    };
+    match extend(&marker, outlasting(&guard.driver, ttl.get())).await {
+        Err(error) if error.kind() != ErrorKind::Lost => {
+            Err(error.with_lock_name(guard.name.as_str()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A lease that is renewed keeps two thirds of its TTL, so twice `span` always leaves more than it.
+fn outlasting(driver: &Driver, span: Duration) -> Ttl {
+    Ttl::clamped(span.saturating_mul(2)).min(driver.shared.backend.capabilities().max_ttl)
+}
+
+fn adopted_by(holder: Option<&Holder>) -> Error {
+    let error = Error::new(ErrorKind::Busy, "another guard has adopted this lease").with_hint(
+        "the lease was delivered twice, or its adopter has crashed: skip the work, or take the \
+         lock anew",
+    );
+    match holder {
+        Some(holder) => {
+            error.with_holder(format!("the lease was adopted by {holder}"), holder.clone())
+        }
+        None => error,
+    }
+}
