@@ -103,6 +103,15 @@ fn python_django() {
 }
 
 #[test]
+#[ignore = "deep: needs Django and SQLAlchemy"]
+fn python_transactions() {
+    let mariadb = MariadbServer::start();
+    run(unittest(&RedisServer::start(), &PostgresServer::start())
+        .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
+        .arg("transactions"));
+}
+
+#[test]
 #[ignore = "deep: needs Django, FastAPI and Celery"]
 fn python_recipes() {
     run(unittest(&RedisServer::start(), &PostgresServer::start()).arg("recipes"));

@@ -45,6 +45,19 @@ export function tokensOf(guard: unknown): [string, number][] {
   return tokens.sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
 }
 
+/** Call it after the claim, because `Stale` says more than `Lost`. */
+export function checkHeld(guard: unknown): void {
+  if (isGuard(guard)) guard.check?.()
+}
+
+/** Names the option in the driver's error for a transaction that PostgreSQL found idle. */
+export function explainIdleTimeout(error: unknown): void {
+  const { message } = Object(error)
+  if (typeof message !== 'string' || !message.endsWith('idle-in-transaction timeout')) return
+  const hint = 'if a claim set this timeout, raise it with claim(db, guard, { idleTimeout })'
+  Reflect.set(error as Error, 'message', `${message}; ${hint}`)
+}
+
 export function invalid(message: string, hint: string, options?: ErrorOptions): Invalid {
   return Object.assign(new Invalid(message, options), { hint })
 }

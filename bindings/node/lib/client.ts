@@ -8,7 +8,7 @@ import { type JobRecord, parseRecords } from './jobs'
 import { defaults, Job, Lock } from './lock'
 import type * as native from './native'
 import { servePasswords } from './passwords'
-import { forwardEvents, forwardLogs, log } from './reports'
+import { forwardEvents, forwardLogs } from './reports'
 import type {
   Abortable,
   AdoptOptions,
@@ -61,11 +61,10 @@ export class Client implements AsyncDisposable {
     this.#native = translated(() => dispatcher.host.connect(url, encoded, environment()))
     const { wait, ttl, label } = options ?? {}
     defaults.set(this.#native, { wait, ttl, label })
-    const [feed, message] = [this.#native.events(), this.#native.warning()]
+    const feed = this.#native.events()
     if (feed && hook) this.#events = forwardEvents(feed, hook)
     const requests = this.#native.passwords()
     if (requests && typeof password === 'function') void servePasswords(requests, password)
-    if (message) void log({ level: 'warn', message })
   }
 
   /** Describes a lock. Several names are acquired together, or not at all. */
@@ -102,7 +101,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Takes over a lease from `Guard.intoLease` or the CLI, and rejects with `Lost` if it has ended.
-   * Only one process may adopt a lease.
+   * Rejects with `Busy` while another process has adopted it.
    */
   async adopt(lease: string, options?: AdoptOptions, ...extra: never[]): Promise<Guard> {
     const client = ready(this.#native)
@@ -205,7 +204,7 @@ export class Election {
     this.candidate('') // validates the name
   }
 
-  /** A lock whose holder is the leader. The fencing token is its term. */
+  /** A lock whose holder is the leader, and whose token is the term. It ignores the client's `wait`. */
   candidate(value: string, options?: CandidateOptions, ...extra: never[]): Lock {
     const [published, encoded] = [text(value, 'the value'), encode(options, extra)]
     return new Lock(this.#client, [[this.#name], encoded, published])

@@ -1,11 +1,13 @@
 // Makes a SQL database reject the writes of a stale holder. The table and the statements are those
 // of `leasehold fence sql`, so programs in other languages fence each other too.
 
-import { tag } from './arguments'
-import { invalid, isGuard, Stale, tokensOf } from './claims'
-import { Invalid, Lost } from './errors'
+import { encode, tag } from './arguments'
+import { checkHeld, invalid, isGuard, Stale, tokensOf } from './claims'
+import { dispatcher } from './dispatcher'
+import { Invalid, Lost, translated } from './errors'
 import type { Guard } from './guard'
 import { type Connection, type Session, sessionOf } from './sessions'
+import type { Duration } from './types'
 
 export { Stale } from './claims'
 export { claimRedis, type RedisClaim, type RedisCommand } from './fence-redis'
@@ -14,14 +16,22 @@ export type { Connection, QueryCallback } from './sessions'
 export interface ClaimOptions {
   /** If false, you guarantee that a MySQL transaction has read nothing yet. */
   checkIsolation?: boolean
+  /**
+   * How long the transaction may send nothing before PostgreSQL ends it; 0 sets no timeout. With a
+   * guard, the default is 15 minutes or its TTL, whichever is longer.
+   */
+  idleTimeout?: Duration
 }
+
+const IDLE_TIMEOUT = 15 * 60_000
 
 /**
  * Records the guard's fencing token, and makes other claims wait until this transaction ends. Call
  * it before the transaction reads anything, and roll back if it rejects.
  *
- * Rejects with `Stale` if a later holder has claimed the resource, and with `Invalid` if there is
- * no transaction or no table, or if the transaction may read stale rows.
+ * Rejects with `Stale` if a later holder has claimed the resource, and PostgreSQL then aborts the
+ * transaction. Rejects with `Lost` if the guard no longer holds its lock, and with `Invalid` if
+ * there is no transaction or no table, or if the transaction may read stale rows.
  *
  * @param guard A guard, all of whose names are claimed, or a fencing token for each resource.
  */
@@ -31,12 +41,12 @@ export async function claim(
   options: ClaimOptions = {},
 ): Promise<void> {
   const session = sessionOf(connection)
-  const [tokens, checkIsolation] = [tokensOf(guard), checksIsolation(options)]
+  const [tokens, { checkIsolation, idleTimeout }] = [tokensOf(guard), validated(options)]
   if (session.poolHint)
     throw new TypeError(`expected one connection, not a pool: ${session.poolHint}`)
   const { dialect, first } = session
   const sql = statements[dialect]
-  const ttl = dialect === 'postgres' && isGuard(guard) ? Math.ceil(guard.ttl) : 0
+  const idle = idleTimeout ?? (isGuard(guard) ? Math.max(guard.ttl, IDLE_TIMEOUT) : 0)
   try {
     if (dialect === 'mysql') await prepareMysql(session, checkIsolation)
     else if (dialect === 'sqlite') await prepareSqlite(session)
@@ -44,9 +54,9 @@ export async function claim(
     for (const [name, token] of tokens) {
       // The column is binary, so a string would depend on the connection's character set.
       const resource = dialect === 'mysql' ? Buffer.from(name) : name
-      const claimed = ttl
-        ? await first(POSTGRES_TIMED_CLAIM, [resource, token, String(ttl)])
-        : await first(sql.claim, [resource, token])
+      const claimed = await (dialect === 'postgres'
+        ? claimPostgres(session, name, token, idle)
+        : first(sql.claim, [resource, token]))
       const row = claimed ?? (await first(sql.seen, [resource]))
       judge(name, token, row?.[0])
     }
@@ -57,6 +67,7 @@ export async function claim(
     const hint = `call createTable() once, or add this to a migration: ${statement}`
     throw invalid('there is no table "fences"', hint, { cause })
   }
+  checkHeld(guard)
 }
 
 /** Creates the table `fences` unless it exists. It also accepts a pool. */
@@ -105,9 +116,16 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))`,
   },
 }
 
-// Also sets the idle timeout, as SET LOCAL would. RETURNING is no place for that: a rejected claim
-// returns nothing, but locks the row too.
-const POSTGRES_TIMED_CLAIM = statements.postgres.claim.replace(
+// A stale token fails a cast, which aborts the transaction and reports the mark. So the transaction
+// cannot commit even if nobody awaits the claim.
+const POSTGRES_ABORTING_CLAIM = statements.postgres.claim.replace(
+  'coalesce(fences.fence, 0) <= excluded.fence',
+  'CASE WHEN fences.fence > excluded.fence ' +
+    "THEN CAST('stale fencing token, seen ' || fences.fence AS boolean) ELSE true END",
+)
+
+// Also sets the idle timeout, as SET LOCAL would.
+const POSTGRES_TIMED_CLAIM = POSTGRES_ABORTING_CLAIM.replace(
   'VALUES ($1, $2)',
   () => "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
 )
@@ -136,6 +154,17 @@ async function preparePostgres(session: Session): Promise<void> {
   // The claim takes this lock anyway. Taking it explicitly fails outside a transaction.
   if (await fails(session, 'LOCK TABLE fences IN ROW EXCLUSIVE MODE', /25P01|transaction blocks/))
     throw noTransaction()
+}
+
+async function claimPostgres({ first }: Session, name: string, token: number, idle: number) {
+  const timeout = String(Math.min(Math.ceil(idle), 2 ** 31 - 1)) // PostgreSQL takes no more
+  try {
+    if (idle) return await first(POSTGRES_TIMED_CLAIM, [name, token, timeout])
+    return await first(POSTGRES_ABORTING_CLAIM, [name, token])
+  } catch (error) {
+    const seen = /stale fencing token, seen (\d+)/.exec(textOf(error))
+    throw seen ? new Stale(name, token, Number(seen[1])) : error
+  }
 }
 
 /** REPEATABLE READ keeps the snapshot of its first read, which may predate the claim. */
@@ -173,11 +202,14 @@ function judge(name: string, token: number, value: unknown): void {
   )
 }
 
-function checksIsolation(options: ClaimOptions): boolean {
-  const { checkIsolation = true, ...others } = options ?? {}
+function validated(options: ClaimOptions): { checkIsolation: boolean; idleTimeout?: number } {
+  const { checkIsolation = true, idleTimeout, ...others } = options ?? {}
   const isValid = typeof checkIsolation === 'boolean' && Object.keys(others).length === 0
-  if (tag(options) === 'Object' && isValid) return checkIsolation
-  throw new TypeError('the only option of claim is { checkIsolation: boolean }')
+  if (tag(options) !== 'Object' || !isValid)
+    throw new TypeError('the options of claim are { checkIsolation: boolean, idleTimeout }')
+  if (idleTimeout === undefined) return { checkIsolation }
+  const parse = () => dispatcher.host.duration('idle_timeout', encode({ idleTimeout }))
+  return { checkIsolation, idleTimeout: translated(parse) }
 }
 
 /** Whether the statement fails with the expected error. Rejects with any other. */
@@ -191,11 +223,15 @@ async function fails(session: Session, sql: string, expected: RegExp): Promise<b
   }
 }
 
-/** Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
 function mentions(error: unknown, expected: RegExp): boolean {
-  if (!error || error instanceof Lost || error instanceof Invalid) return false
+  return expected.test(textOf(error))
+}
+
+/** Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
+function textOf(error: unknown): string {
+  if (!error || error instanceof Lost || error instanceof Invalid) return ''
   const { code, sqlState, message, cause } = error as Record<string, unknown>
-  return expected.test(`${code} ${sqlState} ${message}`) || mentions(cause, expected)
+  return `${code} ${sqlState} ${message}\n${textOf(cause)}`
 }
 
 function noTransaction(): Invalid {

@@ -1,9 +1,11 @@
-import { checkWork, encode, tag, text } from './arguments'
+import { checkWork, encode, text } from './arguments'
 import { onAbort, settle } from './calls'
+import { explainIdleTimeout } from './claims'
 import { dispatcher, warn } from './dispatcher'
 import { Invalid, Lost, translated } from './errors'
 import type * as native from './native'
 import type { Duration } from './types'
+import { mayBeUnfinished, refuseUnfinished } from './unfinished'
 
 /** Work under a lock. `signal` aborts when the lock is lost or the caller's signal aborts. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
@@ -181,11 +183,10 @@ export class Guard implements AsyncDisposable {
     try {
       if (outer?.aborted) throw outer.reason
       outcome = { result: await work(this, (both ?? this).signal) }
-      if (tag(outcome.result).endsWith('Generator')) {
-        throw new TypeError('the work returned a generator, which would run after the release')
-      }
+      if (mayBeUnfinished(outcome.result)) await refuseUnfinished(outcome.result)
     } catch (cause) {
       outcome = { cause }
+      explainIdleTimeout(cause)
     }
     dispatcher.unref()
     try {

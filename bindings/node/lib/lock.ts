@@ -1,4 +1,3 @@
-import * as timers from 'node:timers'
 import { checkWork, encode, signalOf } from './arguments'
 import { cancelIfAborted, settle } from './calls'
 import { ready } from './environment'
@@ -6,20 +5,15 @@ import { translated } from './errors'
 import { Guard, type Work } from './guard'
 import { recordingInterrupts } from './interrupt'
 import type * as native from './native'
-import { log } from './reports'
 import type { Abortable, LockOptions } from './types'
 
 /** @internal Each client's lock options, which also apply when a test replaces its store. */
 export const defaults = new WeakMap<native.Client, LockOptions>()
 
-/** The clients that have logged an `await` of a lock. */
-const warned = new WeakSet<native.Client>()
-
 /** A lock's names and options. It can be reused and shared. It is not reentrant. */
 export class Lock {
   readonly #client: native.Client
   readonly #request: native.Request
-  #isUsed = false
 
   /** @internal */
   constructor(client: native.Client, request: native.Request) {
@@ -60,35 +54,19 @@ export class Lock {
     return grant && (await new Guard(call, grant, true).runUnchecked(work, options?.signal))
   }
 
-  /** @internal `await` reads this. So does the return from an async function, hence the delay. */
-  // biome-ignore lint/suspicious/noThenProperty: it is undefined, so a lock is not a thenable
-  get then(): undefined {
-    if (#client in this) timers.setImmediate(() => this.#warnIfUnused())
-    return undefined
-  }
-
-  /** @internal */
-  markUsed(): void {
-    this.#isUsed = true
-  }
-
-  #warnIfUnused(): void {
-    if (this.#isUsed || warned.has(this.#client)) return
-    warned.add(this.#client)
-    const [[name], , , period] = this.#request
-    const fix = period ? 'run(work)' : 'run(work) or acquire()'
-    const message = `lock ${JSON.stringify(name)}: awaiting it does not acquire it; call ${fix}`
-    void log({ level: 'warn', message })
+  /** Throws, so that `await locks.lock(name)` cannot go on without the lock. */
+  // biome-ignore lint/suspicious/noThenProperty: it refuses `await`
+  then(): never {
+    throw awaited('lock', 'run(work) or acquire()')
   }
 
   #send(blocking: boolean): native.Call<native.Grant | null> {
-    this.#isUsed = true
     const client = ready(this.#client)
     if (client === this.#client) return client.acquire(blocking, ...this.#request)
     const [names, encoded, value, period] = this.#request
     const options = JSON.parse(encoded)
     for (const [key, it] of Object.entries(defaults.get(this.#client) ?? {})) {
-      if (!(period && key === 'wait')) options[key] ??= it
+      if (key !== 'wait' || (!period && value === undefined)) options[key] ??= it
     }
     return client.acquire(blocking, names, JSON.stringify(options), value, period)
   }
@@ -114,10 +92,7 @@ export class Job {
     const lock = (now: boolean) =>
       new Lock(client, [[name], options, undefined, encode({ ...timing, now })])
     this.#lock = lock(false)
-    this.#manual = () => {
-      this.#lock.markUsed()
-      return lock(true)
-    }
+    this.#manual = () => lock(true)
     this.#isRecorded = JSON.parse(options).record === true
   }
 
@@ -138,11 +113,18 @@ export class Job {
     return this.#isRecorded ? recordingInterrupts(run) : run()
   }
 
-  /** @internal */
-  // biome-ignore lint/suspicious/noThenProperty: see `Lock`
-  get then(): undefined {
-    return #lock in this ? this.#lock.then : undefined
+  /** Throws, as `Lock.then` does. */
+  // biome-ignore lint/suspicious/noThenProperty: it refuses `await`
+  then(): never {
+    throw awaited('job', 'run(work)')
   }
+}
+
+function awaited(kind: string, call: string): TypeError {
+  return new TypeError(
+    `awaiting a ${kind} acquires nothing: call ${call}; to return it from an async function or ` +
+      `a provider, wrap it as { ${kind} }`,
+  )
 }
 
 /** Whether a request is certainly valid, which saves a call into the addon. */

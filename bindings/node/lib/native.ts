@@ -5,6 +5,8 @@ import { platform } from './platform'
 
 export interface Host {
   connect(url: string | null, options: string, environment: string): Client
+  /** The option `name` among `options`, in milliseconds. The name is in snake case. */
+  duration(name: string, options: string): number
   /** Like `Client.events`, it returns a feed to the first caller only. */
   logs(): Feed | null
   /** A brief wait for the debug log, if it has a backlog. */
@@ -49,7 +51,6 @@ export type Request = [names: readonly string[], options: string, value?: string
 export interface Client {
   validate(...request: Request): void
   acquire(blocking: boolean, ...request: Request): Call<Grant | null>
-  warning(): string | null
   /** Whether the next call may connect, which is when the store reads the environment. */
   willConnect(): boolean
   checkEnvironment(environment: string): void

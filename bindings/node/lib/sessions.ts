@@ -1,6 +1,8 @@
 // Runs statements on the user's connection. It imports no driver: it recognizes them by shape.
 
+import { errorMonitor } from 'node:events'
 import { kindOf } from './arguments'
+import { explainIdleTimeout } from './claims'
 
 /**
  * One connection of `pg` or `mysql2`; a transaction of Prisma, Drizzle, Kysely, Knex or
@@ -63,6 +65,9 @@ export function sessionOf(db: Driver): Session {
 function pg(db: Driver): Session {
   const hint = has(db, 'escapeLiteral') ? undefined : TAKE_ONE
   const query = async (sql: string, values: unknown[]) => (await db.query(sql, values)).rows
+  // An idle connection reports its end as an event, and no query gets that error.
+  if (db.listeners?.(errorMonitor).includes(explainIdleTimeout) === false)
+    db.on(errorMonitor, explainIdleTimeout)
   // The status is outdated while a statement is under way, which may be a COMMIT.
   const inTransaction = () => db.readyForQuery === true && db.getTransactionStatus?.() === 'T'
   return { ...session('postgres', hint, query), inTransaction }

@@ -8,5 +8,5 @@ import { Client } from './client'
  * `wait`, `ttl` and `label` still apply, their other options do not, and their `close` does nothing.
  */
 export function memoryStore(): Client {
-  return new Client('memory:', { prefix: '', tokenBase: 0 }).redirectOthers()
+  return new Client('memory:').redirectOthers()
 }

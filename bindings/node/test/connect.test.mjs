@@ -36,7 +36,7 @@ test("another library's arguments get the next step", () => {
   assert.throws(() => connect(redis).lock('job', { host: 'a' }), /"host"; the options are/)
 })
 
-test('without a URL it agrees with the CLI, and with one it warns', unixOnly, async (t) => {
+test('without a URL it agrees with the CLI, and with one it refuses', unixOnly, async (t) => {
   setVariables(t, { LEASEHOLD_URL: redis, LEASEHOLD_PREFIX: t.name, LEASEHOLD_TOKEN_BASE: 2 ** 52 })
   for (const locks of [connect(), connect({ ttl: '1h' })]) {
     await locks.lock('job').run(async (guard) => {
@@ -46,10 +46,10 @@ test('without a URL it agrees with the CLI, and with one it warns', unixOnly, as
   }
   assert.throws(() => connect(undefined), /TypeError.*LEASEHOLD_URL/)
   assert.throws(() => connect({ url: redis }), TypeError)
-  connect(redis, { prefix: '' })
-  const [warning, ...others] = logs.filter((it) => it.message.includes('ignores'))
-  assert.match(warning.message, /ignores LEASEHOLD_TOKEN_BASE,.* pass tokenBase$/)
-  assert.deepEqual(others, [])
+  assert.throws(() => connect(redis), /Invalid.*ignores LEASEHOLD_PREFIX/)
+  assert.throws(() => connect(redis, { prefix: '' }), /Invalid.*ignores LEASEHOLD_TOKEN_BASE/)
+  connect(redis, { prefix: '', tokenBase: 0 })
+  connect('memory:')
 })
 
 test("a worker's environment counts, or is refused where the store cannot see it", async () => {

@@ -14,6 +14,8 @@ test('a lease outlives its run and its process', async (locks, script) => {
   assert.deepEqual(state, ['false', 'false'])
   assert.equal(await locks.lock('job').tryAcquire(), null)
   const guard = await locks.adopt(lease)
+  const again = script(`await locks.adopt('${lease}').catch((it) => console.log(it.name))`)
+  assert.equal((await exec(process.execPath, ['-e', again])).stdout.trim(), 'Busy')
   assert.equal(await guard.run((it) => it.fencingToken), Number(token))
   assert(await isFree(locks))
   await assert.rejects(guard.run(assert.fail), Lost)

@@ -62,7 +62,8 @@ test('a limit is accepted, and one past it is refused', async (locks) => {
     [256, 1, (length) => locks.lock(Array.from({ length }, (_, at) => `${at}`))],
     [2 ** 52, 1, (tokenBase) => connect('memory:', { tokenBase }).close()],
   ]) {
-    await call(limit)
+    const accepted = call(limit)
+    if (accepted instanceof Promise) await accepted
     await assert.rejects(async () => call(limit + past), Invalid, `${call}`)
   }
   await leader.release()
@@ -213,4 +214,24 @@ test('native.ts declares exactly the methods of the addon', () => {
 test('a printed error shows its hint', async (locks) => {
   const lock = locks.lock('job', { wait: 0 })
   await lock.run(() => assert.rejects(lock.acquire(), (it) => /hint: .*wait/.test(inspect(it))))
+})
+
+test('work that is returned unfinished is refused', async (locks) => {
+  const run = (result) => locks.lock('job').run(() => result)
+  const [done, failed, pending] = [Promise.resolve(), fail(), new Promise(() => {})]
+  failed.catch(() => {})
+  // biome-ignore lint/suspicious/noThenProperty: it stands for a query that starts when awaited
+  const query = { then: assert.fail }
+  const lazy = [[done, pending], new Set([pending]), [query], { subscribe() {}, pipe() {} }]
+  if (globalThis.Iterator) lazy.push([1].values().map(String))
+  for (const result of lazy) await assert.rejects(run(result), /TypeError.*after the release/)
+  for (const result of [
+    [done, failed],
+    [],
+    [1, null, {}],
+    { pending },
+    [1].values(),
+    process.stdout,
+  ])
+    assert.equal(await run(result), result)
 })

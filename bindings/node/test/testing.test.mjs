@@ -1,10 +1,9 @@
 // `leasehold/testing`, and what the usual mistakes are told.
 
 import assert from 'node:assert/strict'
-import { setImmediate as tick } from 'node:timers/promises'
 import { Busy, connect } from 'leasehold'
 import { memoryStore } from 'leasehold/testing'
-import { isFree, logs, redis, testOn } from './support.mjs'
+import { isFree, redis, testOn, until } from './support.mjs'
 
 const test = testOn(redis)
 
@@ -26,14 +25,25 @@ test('memoryStore redirects every client until it is closed', async (locks) => {
   )
 })
 
-test('awaiting a lock or a job warns once, unless it is then used', async (locks) => {
-  await (await locks.lock('used')).run(Date)
-  await locks.lock('bare')
-  await locks.lock('again')
-  await connect('memory:').oncePer('job', '1h')
-  await tick()
-  const warned = logs.flatMap((it) => it.message.match(/\w+(?=": awaiting)/) ?? [])
-  assert.deepEqual(warned, ['bare', 'job'])
+test('awaiting a lock or a job throws', async (locks) => {
+  await assert.rejects(async () => await locks.lock('a'), /TypeError.*acquire\(\)/)
+  await assert.rejects(async () => await locks.oncePer('a', '1h'), /TypeError.*run\(work\)/)
+  const { lock } = await Promise.resolve({ lock: locks.lock('a') })
+  await lock.run(Date)
+})
+
+test("a standby ignores its client's wait, also in a test's store", async () => {
+  const locks = connect('memory:', { wait: 0 })
+  const takeOver = async () => {
+    const candidate = locks.election('job').candidate('me')
+    const leader = await candidate.acquire()
+    const standby = candidate.run(Date)
+    await Promise.race([standby, until(async () => (await locks.inspect('job')).waiting)])
+    await Promise.all([leader.release(), standby])
+  }
+  await takeOver()
+  const store = memoryStore()
+  await takeOver().finally(() => store.close())
 })
 
 test('a nested acquire is told that locks are not reentrant', (locks) =>

@@ -99,6 +99,14 @@ class EveryDriver:
             db.commit()
         self.assertEqual(self.marks(), [guard.fencing_tokens[it] for it in "ab"])
 
+    def test_a_guard_that_is_lost_cannot_claim(self) -> None:
+        db, guard = self.open(), self.locks.lock("a").acquire()
+        self.locks.force_release("a", self.locks.inspect("a").holders[0].owner)
+        lost = guard.wait_lost()
+        with self.assertRaises(leasehold.Lost) as caught:
+            db.claim(guard)
+        self.assertEqual(caught.exception.reason, lost.reason)
+
     def test_autocommit_is_refused(self):
         with self.refused("autocommit", "inside the transaction"):
             self.admin.claim({"a": 1})
@@ -164,21 +172,32 @@ class OnPostgres(EveryDriver):
             extra = [cost(*steps) - cost(read) for steps in ((fence, read), (read, fence))]
         self.assertEqual(extra, [1, 1])
 
-    def test_the_idle_timeout_lasts_for_the_transaction_even_if_the_claim_is_stale(self):
+    def test_the_idle_timeout_lasts_for_the_transaction(self):
         db, show = self.open(), "SHOW idle_in_transaction_session_timeout"
-        with self.locks.lock("a", ttl=77) as guard:
+        with self.locks.lock("a", ttl=77) as guard, self.locks.lock("b", ttl="2h") as long:
             with self.refused("autocommit", "inside the transaction"):
                 self.admin.claim(guard)
             self.assertEqual((self.admin.sql(show), self.marks()), (["0"], []))
-            db.claim(guard)
-            self.assertEqual(db.sql(show), ["77s"])
-            db.commit()
-            db.claim({"a": 2**53})
-            self.assertEqual(db.sql(show), ["0"])
-            db.commit()
-            # A rejected claim locks the row too.
-            self.assertRaises(Stale, db.claim, guard)
-            self.assertEqual(db.sql(show), ["77s"])
+            for claimed, idle_timeout, expected in [
+                (guard, None, "15min"),
+                (long, None, "2h"),
+                (guard, "77s", "77s"),
+                (guard, 0, "0"),
+                ({"c": 1}, 77, "77s"),
+                ({"c": 1}, None, "0"),
+            ]:
+                db.claim(claimed, idle_timeout=idle_timeout)
+                self.assertEqual(db.sql(show), [expected])
+                db.commit()
+
+    def test_a_stale_claim_keeps_its_transaction_from_committing(self) -> None:
+        db = self.open()
+        db.claim({"a": 2})
+        db.commit()
+        db.sql("UPDATE accounts SET balance = 1")
+        self.assertRaises(Stale, db.claim, {"a": 1})
+        db.commit()
+        self.assertEqual(self.balance(), 0)
 
     def test_a_commit_that_bypasses_the_driver_leaves_no_claim_unprotected(self):
         db = self.open()
@@ -312,7 +331,16 @@ class Psycopg(OnPostgres, Database):
         self.assertEqual(self.pause_a_holder("", "claim(db, guard)"), "Stale")
 
     def test_a_holder_paused_after_its_claim_does_not_block_its_successor(self):
-        self.assertEqual(self.pause_a_holder("claim(db, guard)", ""), "Lost")
+        self.assertEqual(self.pause_a_holder("claim(db, guard, idle_timeout=1)", ""), "Lost")
+
+    def test_the_error_of_an_idle_transaction_names_the_option(self) -> None:
+        db = self.open()
+        is_there = f"SELECT 1 FROM pg_stat_activity WHERE pid = {db.raw.info.backend_pid}"
+        with self.assertRaises(psycopg.Error) as caught, self.locks.lock("a") as guard:
+            db.claim(guard, idle_timeout=0.1)
+            until(lambda: not self.admin.sql(is_there))
+            db.commit()
+        self.assertIn("idle_timeout=", caught.exception.__notes__[0])
 
     def test_the_example_runs(self):
         self.admin.sql("DROP TABLE fences")

@@ -4,6 +4,7 @@ import inspect
 import os
 import re
 import unittest
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -72,6 +73,21 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
             await done(claimed.run(["INCR", self.key]))
         self.assertEqual(await done(self.client.get(self.key)), b"1")
 
+    async def test_a_call_that_the_client_resends_runs_once(self) -> None:
+        claimed, log = await self.claim(self.client, 1), f"{{{self.key}}}/log"
+        with mock.patch.object(self.client, "evalsha", wraps=self.client.evalsha) as sent:
+            commands = ["INCR", self.key], ["LPOP", log], ["SET", log, b"\xff"], ["MGET", log]
+            replies = await done(claimed.run(*commands))
+            first = sent.call_args.args
+        self.assertEqual(replies, [1, None, b"OK", [b"\xff"]])
+        await self.claim(self.client, 1)
+        self.assertEqual(await done(self.client.evalsha(*first)), [1, replies])
+        # The first copy can also arrive after the next call.
+        await done(claimed.run(["INCR", self.key]))
+        with self.assertRaisesRegex(redis.ResponseError, "overtaken"):
+            await done(self.client.evalsha(*first))
+        self.assertEqual(await done(self.client.get(self.key)), b"2")
+
     async def test_a_pipeline_and_the_wrong_function_get_the_next_step(self) -> None:
         for transaction in (False, True):
             with self.assertRaisesRegex(TypeError, "not a pipeline or a MULTI"):
@@ -114,6 +130,45 @@ class AnyClient(unittest.TestCase):
             self.assertRaises(TypeError, claimed.run, ["RPUSH", self.id(), 0], bad)
         self.assertRaisesRegex(Invalid, "the limit is 7900", claimed.run, [*longest, 0])
         self.assertEqual(claimed.run(longest), [7898])
+
+    def test_a_resent_call_gets_its_error_or_its_replies_even_after_a_later_claim(self) -> None:
+        key, evalsha = self.id(), self.client.evalsha
+        claimed = claim_redis(self.client, {key: 1})
+
+        def twice(*arguments: object) -> object:
+            with suppress(redis.ResponseError):
+                evalsha(*arguments)
+                self.client.set(f"fence:{{{key}}}", 2)
+            return evalsha(*arguments)
+
+        with mock.patch.object(self.client, "evalsha", twice):
+            with self.assertRaisesRegex(redis.ResponseError, "WRONGTYPE"):
+                claimed.run(["INCR", key], ["LPOP", key])
+            self.assertEqual(claimed.run(["INCR", key]), [2])
+
+    def test_redis_keeps_one_expiring_reply_for_each_caller_and_none_of_a_read(self) -> None:
+        key = self.id()
+        claim_redis(self.client, {key: 1}).run(["get", key])
+        self.assertEqual(self.client.keys(f"fence:{{{key}}}:*"), [])
+        for token in range(1, 100):
+            claim_redis(self.client, {key: token}).run(["INCR", key])
+        [kept] = self.client.keys(f"fence:{{{key}}}:*")
+        self.assertGreater(self.client.ttl(kept), 0)
+
+    def test_a_forked_child_s_call_is_not_taken_for_its_parent_s(self) -> None:
+        claimed = claim_redis(self.client, {self.id(): 1})
+        if (child := os.fork()) == 0:
+            try:
+                claimed.run(["INCR", self.id()])
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        self.assertEqual(claimed.run(["INCR", self.id()]), [2])
+
+    def test_a_guard_that_is_lost_cannot_claim(self) -> None:
+        guard = self.locks.lock(self.id()).acquire()
+        self.locks.simulate_loss(self.id())
+        self.assertRaises(leasehold.Lost, claim_redis, self.client, guard)
 
     def test_a_reply_that_is_no_acceptance_is_an_error(self) -> None:
         for reply in (b"QUEUED", None, [], [1], [1, [b"OK"]], [2, []], [0, b"x"]):

@@ -98,6 +98,44 @@ class Settings(Project):
             self.configure({**database_entry(url), "CONN_MAX_AGE": 60}, PREFIX="p/")
             self.assert_shares_locks_with(url)
 
+    def test_a_variable_that_names_other_locks_is_refused(self) -> None:
+        handler = ConnectionHandler({"default": database_entry(POSTGRES)})
+        self.enterContext(patch("leasehold.django.connections", handler))
+
+        def connect(setting: dict[str, str], **variables: str) -> None:
+            with override_settings(LEASEHOLD=setting), patch.dict(os.environ, variables):
+                locks.lock("job")
+
+        server = POSTGRES.rpartition("/")[0]
+        for url in (REDIS, f"{server}/other", f"{POSTGRES}?prefix=p/", "postgres://:x"):
+            with self.assertRaisesRegex(ImproperlyConfigured, "LEASEHOLD_URL"):
+                connect({}, LEASEHOLD_URL=url)
+        with self.assertRaisesRegex(ImproperlyConfigured, "LEASEHOLD_PREFIX"):
+            connect({}, LEASEHOLD_PREFIX="p/")
+        respelled = POSTGRES.replace("postgres:", "postgresql:", 1).replace(
+            "127.0.0.1", "localhost"
+        )
+        for url in (POSTGRES, respelled, "memory:", ""):
+            connect({}, LEASEHOLD_URL=url)
+        connect({"DATABASE": "default", "PREFIX": ""}, LEASEHOLD_URL=REDIS, LEASEHOLD_PREFIX="p/")
+        with patch("leasehold._django_tests._is_pytest", return_value=True):
+            connect({"TEST_URL": REDIS}, LEASEHOLD_URL=MYSQL, LEASEHOLD_PREFIX="p/")
+
+    def test_an_error_report_hides_the_password_in_a_url(self) -> None:
+        url = "redis://:made-up-word@127.0.0.1"
+        self.append("settings.py", f"LEASEHOLD = {{'URL': {url!r}, 'TEST_URL': {url!r}}}")
+        script = f"""if True:
+            import leasehold.django
+            from django.conf import settings
+            from django.views.debug import ExceptionReporter
+            assert settings.LEASEHOLD["URL"] == {url!r}
+            report = ExceptionReporter(None, KeyError, KeyError(), None)
+            print(report.get_traceback_text(), report.get_traceback_html())
+        """
+        report = self.run_module("django", "shell", "--no-imports", "-c", script)
+        self.assertIn("TEST_URL", report)
+        self.assertNotIn("made-up-word", report)
+
     def test_a_backend_that_extends_postgresql_as_postgis_does(self):
         self.append(
             "gis/base.py",

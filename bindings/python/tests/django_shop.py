@@ -61,8 +61,11 @@ class Deposits(TransactionTestCase):
     def test_a_claim_keeps_every_deposit(self):
         self.assertEqual(self.balance_after_40("/claimed"), 40)
 
-    def test_a_fenced_update_alone_loses_deposits(self):
-        self.assertLess(self.balance_after_40("/unclaimed"), 40)
+    def test_a_request_that_writes_without_a_claim_is_refused(self):
+        Account.objects.create(id=7, balance=0, fence=0)
+        with self.assertLogs("django.request"), self.assertRaisesRegex(leasehold.Invalid, "commit"):
+            Client().post("/unclaimed")
+        self.assertEqual(Account.objects.get().balance, 0)
 
     def test_a_claim_needs_atomic(self):
         with locks.lock("a") as guard, self.assertRaises(leasehold.Invalid) as caught:

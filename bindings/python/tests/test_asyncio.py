@@ -3,8 +3,9 @@ import gc
 import os
 import threading
 import unittest
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 
 import redis.asyncio
 
@@ -75,6 +76,21 @@ class Asyncio(Case, unittest.IsolatedAsyncioTestCase):
         for decorator in (self.locks.locked("job"), self.locks.once_per("hourly", "1h")):
             await asyncio.gather(*(decorator(increment)() for _ in range(10)))
         self.assertEqual(count, 11)
+
+    async def test_tasks_that_are_returned_unfinished_are_refused(self) -> None:
+        @self.locks.locked("job")
+        async def start(waits: bool) -> list[asyncio.Task[None]]:
+            tasks.append(asyncio.create_task(asyncio.sleep(0)))
+            if waits:
+                await tasks[-1]
+            return tasks
+
+        tasks: list[asyncio.Task[None]] = []
+        self.assertIs(await start(True), tasks)
+        with self.assertRaisesRegex(TypeError, "Task, which would run after the release"):
+            await start(False)
+        await asyncio.wait(tasks)
+        self.assertTrue(tasks[1].cancelled())
 
     async def test_a_block_may_end_in_another_task(self):
         async def dependency():
@@ -203,35 +219,61 @@ class Deadline(Case, unittest.IsolatedAsyncioTestCase):
 
 
 class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
-    """The manual's remedies for Python 3.11, whose `wait_for` can swallow a loss's cancellation.
+    """On Python 3.11, the `wait_for` inside `redis.asyncio` can swallow a cancellation."""
 
-    Cancelling again is no remedy: it would also cut a cleanup that consists of Redis calls.
-    """
-
-    async def assert_loop_stops(self, step: Callable[..., object], timeout: float | None) -> None:
-        client = redis.asyncio.from_url(REDIS, socket_timeout=timeout)
+    async def assert_loop_stops(self, start: Callable[..., Awaitable[None]]) -> None:
+        client = redis.asyncio.from_url(REDIS, socket_timeout=TIMEOUT)
         self.addAsyncCleanup(client.aclose)
-        await client.ping()
+        calls = cleaned = 0
+
+        def after(turns: int, then: Callable[[], None]) -> None:
+            asyncio.get_running_loop().call_soon(partial(after, turns - 1, then) if turns else then)
+
+        async def work(turns: int) -> None:
+            nonlocal calls, cleaned
+            try:
+                while calls < 500:
+                    if calls == 3:
+                        after(turns, partial(self.locks.simulate_loss, "job"))
+                    await client.ping()
+                    calls += 1
+            finally:
+                for _ in range(20):
+                    cleaned += await client.ping()
+                await asyncio.sleep(0.05)
+                cleaned += 1
+
         # Whether the cancellation is swallowed depends on when it arrives.
-        for _ in range(8):
-            calls = 0
+        for turns in range(12):
+            calls = cleaned = 0
             with self.assertRaises(Lost):
-                async with self.locks.lock("job", ttl=0.2, renew=False) as guard:
-                    asyncio.get_running_loop().call_soon(guard.wait_lost)  # blocks, like a pause
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(0.1):
-                            await asyncio.Event().wait()
-                    while calls < 1000:
-                        step(guard)
-                        await client.ping()
-                        calls += 1
-            self.assertLess(calls, 1000)
+                async with self.locks.lock("job"):
+                    await start(work(turns))
+            self.assertEqual((calls < 500, cleaned), (True, 21))
 
-    async def test_a_loss_cancels_a_loop_whose_client_has_no_socket_timeout(self) -> None:
-        await self.assert_loop_stops(lambda guard: None, timeout=None)
+    async def test_a_loss_stops_a_loop_and_leaves_its_clean_up_alone(self) -> None:
+        await self.assert_loop_stops(lambda it: it)
 
-    async def test_a_check_stops_a_loop_whose_client_has_a_socket_timeout(self) -> None:
-        await self.assert_loop_stops(leasehold.Guard.check, timeout=TIMEOUT)
+    async def test_a_loss_stops_a_task_that_the_block_awaits(self) -> None:
+        await self.assert_loop_stops(asyncio.create_task)
+
+    async def test_a_loss_stops_the_child_of_a_task_group(self) -> None:
+        async def in_a_group(work: Coroutine[None, None, None]) -> None:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(work)
+
+        await self.assert_loop_stops(in_a_group)
+
+    async def test_a_cancellation_that_is_swallowed_is_repeated(self) -> None:
+        with self.assertRaises(Lost):
+            async with self.locks.lock("job"):
+                self.locks.simulate_loss("job")
+                for _ in range(3):
+                    with suppress(asyncio.CancelledError):
+                        await asyncio.sleep(TIMEOUT)
+                await asyncio.sleep(TIMEOUT)
+                self.fail("not cancelled")
+        self.assertEqual(asyncio.current_task().cancelling(), 0)
 
 
 class Loops(Case):

@@ -15,7 +15,7 @@ from leasehold import Invalid
 from support import REDIS, TIMEOUT, WINDOWS, Case, cli, unix_only, until
 
 
-class Environment(Case):
+class OwnVariables(Case):
     def setUp(self):
         variables = {"URL": REDIS, "PREFIX": self.id(), "TOKEN_BASE": str(2**52)}
         variables = {f"LEASEHOLD_{name}": it for name, it in variables.items()}
@@ -29,13 +29,11 @@ class Environment(Case):
             with leasehold.connect(prefix="other", token_base=0) as other, other.lock("job") as it:
                 self.assertLess(it.fencing_token, 2**52)
 
-    def test_with_a_url_an_ignored_variable_is_logged(self):
-        with self.assertLogs("leasehold") as logs:
-            leasehold.connect(REDIS, prefix="", token_base=0)
-            leasehold.connect("memory:")
-            leasehold.connect(REDIS)
-        (line,) = (it for it in logs.output if "ignores" in it)
-        self.assertIn("LEASEHOLD_PREFIX and LEASEHOLD_TOKEN_BASE", line)
+    def test_with_a_url_an_ignored_variable_is_refused(self):
+        self.assertRaisesRegex(Invalid, "LEASEHOLD_PREFIX", leasehold.connect, REDIS)
+        self.assertRaisesRegex(Invalid, "TOKEN_BASE", leasehold.connect, REDIS, prefix="")
+        leasehold.connect(REDIS, prefix="", token_base=0).close()
+        leasehold.connect("memory:").close()
 
     def test_a_bad_variable_is_named(self):
         for name, value in [("LEASEHOLD_TOKEN_BASE", "many"), ("LEASEHOLD_URL", "")]:
@@ -44,6 +42,8 @@ class Environment(Case):
         self.assertRaisesRegex(TypeError, "LEASEHOLD_URL", leasehold.connect, None)
         self.assertRaisesRegex(TypeError, "django", leasehold.connect, {"ENGINE": ""})
 
+
+class Environment(Case):
     def test_a_variable_that_the_store_cannot_see_is_an_error_if_it_matters(self):
         for name, needs_it, lacks_nothing in [
             ("XDG_STATE_HOME", "file:", "file:/locks"),

@@ -40,15 +40,16 @@ class Cron(Case):
         job = partial(self.locks.cron, "job", expression, timezone="UTC")
         earlier = self.locks.cron("job", daily(30)[0], timezone="UTC", ttl="1h")
 
-        def overrun() -> Future[datetime | None]:
-            waiting = pool.submit(job(wait="1h").run, occurrence)
+        waiting: list[Future[datetime | None]] = []
+
+        def overrun() -> None:
+            waiting.append(pool.submit(job(wait="1h").run, occurrence))
             self.assertRaises(leasehold.Busy, job().run, occurrence)
             self.assertIsNone(job(skip_if_busy=True).run(occurrence))
-            return waiting
 
         with ThreadPoolExecutor() as pool:
-            waiting = earlier.run(overrun)
-            self.assertEqual(waiting and waiting.result(), at)
+            earlier.run(overrun)
+            self.assertEqual(waiting[0].result(), at)
 
     def test_a_skipped_call_logs_its_reason_below_the_warning_level(self) -> None:
         job = partial(self.locks.cron, timezone="UTC", skip_if_busy=True)

@@ -26,6 +26,8 @@ class Leases(Case, unittest.IsolatedAsyncioTestCase):
         self.assertIsNone(self.locks.lock("job").try_acquire())
         with self.locks.adopt(lease) as guard:
             self.assertEqual((guard.fencing_token, guard.ttl), (int(token), 600))
+            with leasehold.connect(self.url, prefix=self.id()) as other:
+                self.assertRaisesRegex(leasehold.Busy, "adopted by", other.adopt, lease)
         self.assertTrue(self.is_free())
         for call in (self.locks.adopt, self.locks.renew, self.locks.release):
             self.assertRaises(Lost, call, lease)

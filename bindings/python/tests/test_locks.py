@@ -2,7 +2,7 @@ import doctest
 import pickle
 import threading
 import warnings
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import timedelta
 
@@ -174,6 +174,25 @@ class Misuse(Case):
         self.assertRaises(TypeError, self.locks.once_per("job", 60).run, coroutine)
         self.assertRaises(Invalid, locked("{typo}"), coroutine)
         self.assertRaises(Invalid, locked("{user}")(lambda user: None), object())
+
+    def test_work_that_is_returned_unfinished_is_refused(self) -> None:
+        identity = self.locks.locked("job")(lambda it: it)
+        done: Future[int] = Future()
+        done.set_result(1)
+        lazy = [Future(), map(str, [1]), filter(None, [1]), [done, Future()], {"a": Future()}]
+        for result in lazy:
+            self.assertRaisesRegex(TypeError, "after the release", identity, result)
+        for result in (done, [done], (), {"a": [1]}, "text", range(3), iter([1])):
+            self.assertIs(identity(result), result)
+
+    def test_a_standby_ignores_the_default_wait_of_its_client(self) -> None:
+        with leasehold.connect("memory:", wait=0) as locks, ThreadPoolExecutor(1) as pool:
+            election = locks.election("job")
+            with election.candidate("leader"):
+                self.assertRaises(Busy, election.candidate("impatient", wait=0).acquire)
+                standby = pool.submit(election.candidate("standby").acquire)
+                until(lambda: standby.done() or locks.inspect("job").waiting)
+            standby.result().release()
 
     def test_a_forgotten_guard_warns_and_stays_held(self):
         with self.assertWarnsRegex(RuntimeWarning, "'job' was garbage-collected"):

@@ -99,6 +99,20 @@ test("a cluster's client sends each script to the key's node", async (t) => {
   }
 })
 
+test('concurrent calls that the client resends run once', async () => {
+  const key = randomUUID()
+  await claimRedis(server, { [key]: 1 })
+  const evalsha = async (...call) => {
+    await server.evalsha(...call)
+    return server.evalsha(...call)
+  }
+  const claim = await claimRedis({ evalsha, evalshaBuffer: evalsha }, { [key]: 1 })
+  for (let round = 0; round < 3; round++)
+    await Promise.all(Array.from({ length: 50 }, () => claim.run(['INCR', key])))
+  assert.equal(await server.get(key), '150')
+  assert.equal((await server.keys(`fence:{${key}}:*`)).length, 50)
+})
+
 test('a client with a keyPrefix is refused', async (t) => {
   for (const kind of ['ioredis', 'ioredis cluster', 'node-redis', 'node-redis cluster']) {
     const client = await open(t, kind, { keyPrefix: 'app:' })

@@ -98,6 +98,11 @@ for (const [driver, connect] of Object.entries(drivers[dialect])) {
         assert.deepEqual(await db.marks(), [])
       }))
 
+    test('a guard that is no longer held cannot claim', async ({ db, locks }) => {
+      const guard = await locks.lock('a').run((it) => it)
+      await assert.rejects(db.deposit(guard), { name: 'Lost', reason: 'released' })
+    })
+
     test('a missing transaction or table is refused with the fix', async ({ db }) => {
       await assert.rejects(claim(db.raw, { a: 1 }), { name: 'Invalid', hint: /run BEGIN/ })
       assert.deepEqual(await db.marks(), [])
@@ -144,21 +149,48 @@ for (const [driver, connect] of Object.entries(drivers[dialect])) {
           assert.equal(roundTrips, expected)
         }))
 
-      test('the idle timeout lasts for the transaction, even if stale', ({ db, locks }) =>
+      test('the idle timeout lasts for the transaction', ({ db, locks }) =>
         locks.lock('a', { ttl: '77s' }).run(async (guard) => {
           const timeout = async () =>
             (await db.column('SHOW idle_in_transaction_session_timeout'))[0]
           await assert.rejects(claim(db.raw, guard), Invalid)
           assert.deepEqual([await timeout(), await db.marks()], ['0', []])
-          await db.deposit(guard)
-          assert.equal(await timeout(), '77s')
-          await db.rows('COMMIT')
-          await db.deposit({ a: 2 ** 53 })
-          assert.equal(await timeout(), '0')
-          // A rejected claim locks the row too.
-          await assert.rejects(claim(db.raw, guard), Stale)
-          assert.equal(await timeout(), '77s')
+          for (const [claimed, idleTimeout, expected] of [
+            [guard, undefined, '15min'],
+            [await locks.lock('b', { ttl: '2h' }).acquire(), undefined, '2h'],
+            [guard, '77s', '77s'],
+            [guard, 0, '0'],
+            [{ c: 1 }, 77_000, '77s'],
+            [{ c: 1 }, undefined, '0'],
+          ]) {
+            await db.rows('BEGIN')
+            await claim(db.raw, claimed, { idleTimeout })
+            assert.equal(await timeout(), expected)
+            await db.rows('COMMIT')
+          }
         }))
+
+      test('a stale claim that nobody awaits keeps its transaction from committing', async ({
+        db,
+      }) => {
+        await db.deposit({ a: 2 })
+        await db.rows('COMMIT')
+        await db.rows('BEGIN')
+        const claimed = assert.rejects(claim(db.raw, { a: 1 }), Stale)
+        await db.rows('UPDATE accounts SET balance = 100').catch(() => {})
+        await db.rows('COMMIT')
+        await claimed
+        assert.equal(await db.balance(), 1)
+      })
+
+      if (driver === 'pg') {
+        test('the error of an idle transaction names the option', async ({ db }) => {
+          const ended = new Promise((resolve) => db.raw.on('error', resolve))
+          await db.rows('BEGIN')
+          await claim(db.raw, { a: 1 }, { idleTimeout: 100 })
+          assert.match((await ended).message, /idleTimeout/)
+        })
+      }
 
       return
     }
@@ -219,7 +251,7 @@ test('wrong arguments fail at the call', async ({ db, locks }) => {
   for (const connection of [undefined, url, Promise.resolve(db.raw), { query: db.rows }])
     await assert.rejects(claim(connection, { a: 1 }), /TypeError: expected a connection/)
   for (const options of [null, false, { check: false }, { checkIsolation: 'no' }])
-    await assert.rejects(claim(db.raw, { a: 1 }, options), /TypeError: the only option/)
+    await assert.rejects(claim(db.raw, { a: 1 }, options), /TypeError: the options of claim/)
   await assert.rejects(claim({ dialect: 'oracle', query: db.rows }, { a: 1 }), /dialect must be/)
   await assert.rejects(claim({ dialect, query() {} }, { a: 1 }), /array of rows/)
   assert.deepEqual(await db.marks(), [])
@@ -265,7 +297,8 @@ test('a paused holder is rejected', async (context) => {
 
 if (dialect === 'postgres') {
   test('a holder paused after its claim does not block its successor', async (context) => {
-    assert.match(await pauseAHolder(context, 'await claim(db, guard)', ''), /error/i)
+    const claims = "await claim(db, guard, { idleTimeout: '1s' })"
+    assert.match(await pauseAHolder(context, claims, ''), /error/i)
   })
 
   test('a type with the name of the table is reported', async ({ db }) => {

@@ -16,6 +16,7 @@ from ._errors import checked
 from ._guard import Guard
 from ._jobs import JobRecord, to_records
 from ._lock import Lock
+from ._transactions import take_option
 from ._types import (
     AdoptOptions,
     ClientOptions,
@@ -49,6 +50,8 @@ class Client:
             progress_within: Renew only while `Guard.progress` is called this often.
             renew: If False, the lock expires after `ttl` unless it is extended.
             label: Shown by `inspect` and `leasehold status`.
+            check_transaction: If False, the lock may end before Django or SQLAlchemy has committed
+                the writes made under it. Use it for a lock that protects something else.
         """
         for position, name in enumerate(names):
             if not isinstance(name, str):
@@ -106,8 +109,7 @@ class Client:
                 the deadline. By default it does not wait, whatever the client's `wait` is.
             skip_if_busy: Skip the call instead of raising `Busy` if an earlier run still holds the
                 lock. The record does not count that as a miss.
-            retry_failed, record, overdue_after, ttl, label, at_most, progress_within: As for
-                `once_per`.
+            options: Those of `once_per`, except `unaligned`.
         """
         timing = {"cron": string(expression, "the cron expression")}
         own = {"deadline": deadline, "wait": wait, "skip_if_busy": skip_if_busy}
@@ -121,7 +123,7 @@ class Client:
             retry_failed: Let a later call in the same period run the job if this run fails.
             record: Leave a record of each run, for `jobs` and `leasehold jobs`.
             overdue_after: How late a run may be before the record counts as overdue.
-            ttl, label, at_most, progress_within: As for `lock`.
+            ttl, label, at_most, progress_within, check_transaction: As for `lock`.
         """
         return self._job(name, {"period": period}, options)
 
@@ -147,13 +149,16 @@ class Client:
     def adopt(self, lease: str, **options: Unpack[AdoptOptions]) -> Guard:
         """Take over a lease from `Guard.into_lease` or the CLI. Raise `Lost` if it has ended.
 
-        Only one process may adopt a lease. The options are those of `lock`.
+        Raises `Busy` while another process has adopted it. The options are those of `lock`.
         """
-        return Guard(wait(checked(self._ready().adopt(_lease(lease), encode(options)))))
+        others, checks = take_option(options)
+        return Guard(wait(checked(self._ready().adopt(_lease(lease), encode(others)))), checks)
 
     async def adopt_async(self, lease: str, **options: Unpack[AdoptOptions]) -> Guard:
         """See `adopt`."""
-        return Guard(await wait_async(checked(self._ready().adopt(_lease(lease), encode(options)))))
+        others, checks = take_option(options)
+        call = checked(self._ready().adopt(_lease(lease), encode(others)))
+        return Guard(await wait_async(call), checks)
 
     def renew(self, lease: str, ttl: Duration | None = None) -> str:
         """Restart a lease's TTL, or raise it to `ttl`, without adopting it. Return the lease."""
@@ -287,6 +292,7 @@ def connect(url: str | EllipsisType = ..., **options: Unpack[ClientOptions]) -> 
     Args:
         url: The store, such as `redis://HOST`, `postgres://USER@HOST/DB`, `file:` or `memory:`.
             Without it, LEASEHOLD_URL, LEASEHOLD_PREFIX and LEASEHOLD_TOKEN_BASE are read.
+            With it, the last two must be unset or replaced by their options.
         prefix: Prepended to every name. Default: `lock:` on Redis and Redlock, `lock/` on etcd,
             `/locks` on ZooKeeper, and none elsewhere.
         password: Replaces the password in the URL. A function is called for each new connection,

@@ -38,8 +38,6 @@ class Connection:
         self._defaults = {key: options.get(key) for key in ("wait", "ttl", "label")}
         self._hook: Callable[[Event], object] | None = hook
         self._forwarder: threading.Thread | None = None
-        if warning := self._native.warning():
-            _logger().warning("%s", warning)
         if getattr(sys.modules.get("mod_wsgi"), "application_group", None):
             _logger().warning(
                 "mod_wsgi runs this application in a subinterpreter, which Leasehold does not "
@@ -53,7 +51,7 @@ class Connection:
         client = self._native
         if test_stores:
             client = test_stores[-1]._native
-            keys = ("ttl", "label") if kind == "job" else self._defaults
+            keys = self._defaults if kind == "lock" else ("ttl", "label")
             options = {
                 **options,
                 **{it: self._defaults[it] for it in keys if options.get(it) is None},

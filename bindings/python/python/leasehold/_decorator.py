@@ -6,6 +6,7 @@ import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator
 from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
 from contextvars import ContextVar
+from itertools import starmap
 from string import Formatter
 from types import MethodType
 from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
@@ -19,7 +20,16 @@ P = ParamSpec("P")
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
-_DEFERRED = (Generator, AsyncGenerator, ContextDecorator, AsyncContextDecorator)
+_DEFERRED = (
+    map,
+    filter,
+    starmap,
+    Generator,
+    AsyncGenerator,
+    ContextDecorator,
+    AsyncContextDecorator,
+)
+_COLLECTIONS = (list, tuple, set, frozenset, dict)
 
 _current: ContextVar[Guard] = ContextVar("leasehold.guard")
 
@@ -178,16 +188,29 @@ async def _run_async(guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
 
 
 def _finished(result: T) -> T:
-    """Refuses work that is still to come. Other awaitables, such as ORM rows, are data."""
-    asyncio, value = sys.modules.get("asyncio"), cast(Any, result)
-    if isinstance(value, Coroutine):
-        value.close()
-    elif asyncio and isinstance(value, asyncio.Future) and not value.done():
-        value.cancel()
-    elif not isinstance(value, _DEFERRED):
+    """Refuses work that is still to come, also among the items of a collection."""
+    value = cast(Any, result)
+    items = value.values() if isinstance(value, dict) else value
+    items = items if isinstance(value, _COLLECTIONS) else [value]
+    asyncio, threads = sys.modules.get("asyncio"), sys.modules.get("concurrent.futures")
+    futures = tuple(it.Future for it in (asyncio, threads) if it)
+    observable = getattr(sys.modules.get("reactivex"), "Observable", ())
+    # Other awaitables, such as ORM rows, are data.
+    lazy = (Coroutine, *futures, *_DEFERRED, observable)
+    if not (kinds := {it for it in set(map(type, items)) if issubclass(it, lazy)}):
         return result
-    kind = type(result).__name__
-    raise TypeError(f"the function returned a {kind}, which would run after the release")
+    found = (it for it in items if type(it) in kinds)
+    if not (unfinished := [it for it in found if not (isinstance(it, futures) and it.done())]):
+        return result
+    for it in unfinished:
+        if isinstance(it, Coroutine):
+            it.close()
+        elif isinstance(it, futures):
+            it.cancel()
+    raise TypeError(
+        f"the function returned a {type(unfinished[0]).__name__}, which would run after the "
+        "release: wait for it or consume it inside the function"
+    )
 
 
 @contextmanager

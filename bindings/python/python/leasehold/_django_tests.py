@@ -14,7 +14,7 @@ from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 
 def substitute_url(options: Mapping[str, Any], database: Any) -> Any:
     """The URL to use instead of the configured store, or None if that is the right one."""
-    if not _is_testing() or (not database and options["URL"] != _configured_url()):
+    if not is_testing() or (not database and options["URL"] != _configured_url()):
         return None
     is_safe = database and _is_test_database(database)
     url = options.get("TEST_URL") or (None if is_safe else "memory:")
@@ -42,7 +42,7 @@ def _warn_once() -> None:
     )
 
 
-def _is_testing() -> bool:
+def is_testing() -> bool:
     # Every Django runner calls setup_test_environment, which sets this until the teardown.
     state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
     return hasattr(state, "saved_data") or _is_pytest()

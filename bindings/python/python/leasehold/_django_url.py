@@ -6,7 +6,7 @@ whose parser refuses those that it does not know.
 
 import os
 from typing import Any
-from urllib.parse import quote, unquote, urlencode, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from django.core.exceptions import ImproperlyConfigured
 
@@ -35,6 +35,33 @@ def connect_arguments(database: Any) -> tuple[str, str | None]:
     options = {key: it for key, it in given.items() if it is not None and it != ""}
     password = options.pop("password", None) or options.pop("passwd", None)
     return (_mysql if database.vendor == "mysql" else _postgres)(database, options), password
+
+
+def has_same_locks(named: str, own: str, has_prefix: bool) -> bool:
+    """Whether the URL `named` has the locks of `own`, which `connect_arguments` has returned."""
+    try:
+        options = dict(parse_qsl(urlsplit(named).query))
+        has_other_prefix = bool(options.get("prefix")) and not has_prefix
+        has_other_schema = options.get("schema", "public") not in ("public", "leasehold")
+        return _place(named) == _place(own) and not has_other_prefix and not has_other_schema
+    except ValueError:
+        return False
+
+
+def _place(url: str) -> tuple[str, ...]:
+    """The kind of store, its address and its database, however the URL spells them."""
+    parts = urlsplit(url.removeprefix("jdbc:"))
+    kind, options = parts.scheme.partition("+")[0], dict(parse_qsl(parts.query))
+    if kind == "file":
+        return kind, os.path.realpath(os.path.expanduser(unquote(parts.path)))
+    kind = {"postgresql": "postgres", "mariadb": "mysql"}.get(kind, kind)
+    defaults = os.environ if kind == "postgres" else dict[str, str]()
+    host = options.get("host") or unquote(parts.hostname or "") or defaults.get("PGHOST", "")
+    port = options.get("port") or parts.port or defaults.get("PGPORT")
+    name = options.get("dbname") or unquote(parts.path[1:]) or defaults.get("PGDATABASE", "")
+    is_local = host in ("", "localhost", "127.0.0.1", "::1") or host.startswith("/")
+    port = port or (5432 if kind == "postgres" else 3306)
+    return kind, "" if is_local else host.lower(), str(port), name
 
 
 def _sqlite(database: Any) -> str:

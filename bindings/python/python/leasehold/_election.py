@@ -17,7 +17,10 @@ class Election:
         self.candidate("")  # validates the name
 
     def candidate(self, value: str, **options: Unpack[CandidateOptions]) -> Lock:
-        """A lock whose holder is the leader. The fencing token is its term."""
+        """A lock whose holder is the leader. The fencing token is its term.
+
+        It ignores the client's `wait`, so a standby waits as long as the leader lives.
+        """
         return Lock(
             self._connection, "candidate", (self._name, string(value, "the value")), options
         )

@@ -71,9 +71,15 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))""",
     seen="SELECT fence FROM fences WHERE resource = ? FOR UPDATE",
 )
 
-# Also sets the idle timeout, as SET LOCAL would. RETURNING is no place for that: a rejected claim
-# returns nothing, but locks the row too.
-_POSTGRES_TIMED_CLAIM = POSTGRES.claim.replace(
+# A stale token fails a cast, which aborts the transaction and reports the mark.
+_POSTGRES_ABORTING_CLAIM = POSTGRES.claim.replace(
+    "coalesce(fences.fence, 0) <= excluded.fence",
+    "CASE WHEN fences.fence > excluded.fence "
+    "THEN CAST('stale fencing token, seen ' || fences.fence AS boolean) ELSE true END",
+)
+
+# Also sets the idle timeout, as SET LOCAL would.
+_POSTGRES_TIMED_CLAIM = _POSTGRES_ABORTING_CLAIM.replace(
     "VALUES ($1, $2)",
     "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
 )
@@ -107,12 +113,12 @@ def claim(
     dialect: Dialect,
     in_transaction: InTransaction,
     tokens: Mapping[str, int],
-    ttl_ms: int | None,
+    idle_ms: int | None,
     check_isolation: bool,
 ) -> Steps:
     try:
         if dialect is POSTGRES:
-            yield from _claim_postgres(in_transaction, tokens, ttl_ms)
+            yield from _claim_postgres(in_transaction, tokens, idle_ms)
         else:
             yield from _prepare_mysql(check_isolation) if dialect is MYSQL else _prepare_sqlite()
             yield from _raise_marks(dialect, tokens)
@@ -124,27 +130,40 @@ def claim(
         raise
 
 
-def _raise_marks(dialect: Dialect, tokens: Mapping[str, int], ttl_ms: int | None = None) -> Steps:
+def _raise_marks(dialect: Dialect, tokens: Mapping[str, int], idle_ms: int | None = None) -> Steps:
     # Every language claims in this order, so that two multi-locks cannot deadlock.
     for name in sorted(tokens):
         # The column is binary, so a string would depend on the connection's character set.
         resource = name.encode() if dialect is MYSQL and not name.isascii() else name
-        if ttl_ms:
-            row = yield _POSTGRES_TIMED_CLAIM, (resource, tokens[name], str(ttl_ms))
+        if dialect is POSTGRES:
+            row = yield from _raise_postgres_mark(name, tokens[name], idle_ms)
         else:
             row = yield dialect.claim, (resource, tokens[name])
         row = row or (yield dialect.seen, (resource,))
         _judge(name, tokens[name], row[0] if row else None)
 
 
+def _raise_postgres_mark(
+    name: str, token: int, idle_ms: int | None
+) -> Generator[tuple[str, tuple[object, ...]], Row, Row]:
+    try:
+        if idle_ms:
+            return (yield _POSTGRES_TIMED_CLAIM, (name, token, str(idle_ms)))
+        return (yield _POSTGRES_ABORTING_CLAIM, (name, token))
+    except Exception as error:
+        if seen := re.search(r"stale fencing token, seen (\d+)", str(error)):
+            raise stale(name, token, int(seen[1])) from None
+        raise
+
+
 def _claim_postgres(
-    in_transaction: InTransaction, tokens: Mapping[str, int], ttl_ms: int | None
+    in_transaction: InTransaction, tokens: Mapping[str, int], idle_ms: int | None
 ) -> Steps:
     """Any isolation level is safe: a claim fails with 40001 if its snapshot lacks another claim."""
     is_reported = in_transaction()
     if not is_reported:
         yield from _require_postgres_transaction()
-    yield from _raise_marks(POSTGRES, tokens, ttl_ms)
+    yield from _raise_marks(POSTGRES, tokens, idle_ms)
     # asyncpg's report is outdated while a cancelled COMMIT is under way.
     if is_reported and not in_transaction():
         yield from _require_postgres_transaction()
@@ -220,6 +239,19 @@ def _has_code(error: BaseException | None, *codes: str | int) -> bool:
         return False
     own = (getattr(error, "sqlstate", None), getattr(error, "pgcode", None), *error.args[:1])
     return any(it in codes for it in own) or _has_code(error.__cause__, *codes)
+
+
+def explain_idle_timeout(error: BaseException) -> None:
+    """Name the option on the driver's error for a transaction that PostgreSQL found idle."""
+    hint = "hint: if a claim set this timeout, raise it with claim(..., idle_timeout=...)"
+    if "idle-in-transaction timeout" in _text(error) and hint not in getattr(
+        error, "__notes__", ()
+    ):
+        error.add_note(hint)
+
+
+def _text(error: BaseException) -> str:
+    return error.args[0] if error.args and isinstance(error.args[0], str) else ""
 
 
 def stale(name: str, token: int, seen: int) -> Stale:

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import json
+import sys
 import warnings
-import weakref
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, NoReturn, Self
+from typing import NoReturn, Self
 
 from . import _native
 from ._calls import is_exiting, wait, wait_async
+from ._canceller import Canceller
 from ._errors import Invalid, Lost, checked
+from ._fence_sql import explain_idle_timeout
+from ._transactions import watch, watching
 from ._types import Duration, encode, string
-
-if TYPE_CHECKING:
-    import asyncio
 
 
 class Guard:
@@ -23,12 +23,14 @@ class Guard:
     `with` and `async with` release it at the end of the block.
     """
 
-    __slots__ = ("__weakref__", "_canceller", "_native", "_released")
+    __slots__ = ("__weakref__", "_canceller", "_native", "_released", "_writes")
 
-    def __init__(self, native: _native.Guard) -> None:
-        checked(native.deliver())
+    def __init__(self, native: _native.Guard, check_transaction: bool) -> None:
+        self._writes = watch() if check_transaction else None
+        if failure := native.deliver():
+            checked(failure)
         self._native = native
-        self._canceller: _Canceller | None = None
+        self._canceller: Canceller | None = None
         self._released = False
 
     @property
@@ -113,12 +115,20 @@ class Guard:
 
         It waits for the store for up to `call_timeout`, 5 s by default. If the store has not
         responded by then, the release is retried in the background.
+
+        Raises `Invalid` if Django or SQLAlchemy has not committed the writes made under the lock.
         """
-        wait(self._release(succeeded=True))
+        refusal = self._check_transactions(sys.exception())
+        wait(self._release(succeeded=not refusal))
+        if refusal:
+            raise refusal
 
     async def release_async(self) -> None:
         """See `release`."""
-        await wait_async(self._release(succeeded=True))
+        refusal = self._check_transactions(sys.exception())
+        await wait_async(self._release(succeeded=not refusal))
+        if refusal:
+            raise refusal
 
     def into_lease(self) -> str:
         """Stop renewing without releasing, and return a lease for `Client.adopt` elsewhere.
@@ -134,33 +144,63 @@ class Guard:
     def _hand_over(self) -> _native.Call:
         call = checked(self._native.hand_over())
         self._released = True
+        if self._writes:
+            self._writes.is_open = False
         return call
 
     def _release(self, *, succeeded: bool, error: BaseException | None = None) -> _native.Call:
         self._released = True
+        if self._writes:
+            self._writes.is_open, self._writes.earlier_error = False, None
         return self._native.release(succeeded, isinstance(error, KeyboardInterrupt))
 
-    def __enter__(self) -> Self:
+    def _check_transactions(self, error: BaseException | None) -> Invalid | None:
+        """The error for uncommitted writes, unless the work is failing with `error` anyway."""
+        writes = self._writes
+        if not (writes and writes.uses and self._native.is_exclusive()):
+            return None
+        refusal = writes.refusal()
+        if refusal and error is not None and error is not writes.earlier_error:
+            error.add_note(str(refusal))
+            return None
+        return refusal
+
+    def _enter(self) -> None:
         checked(self._native.check())
+        if self._writes and self._writes not in watching.get():
+            # Another thread or task has acquired the lock.
+            self._writes.is_open = False
+            self._writes = watch()
+
+    def __enter__(self) -> Self:
+        self._enter()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        refusal = self._writes and self._writes.uses and self._check_transactions(error)
+        if error is not None:
+            explain_idle_timeout(error)
         try:
-            wait(self._release(succeeded=error is None, error=error))
+            wait(self._release(succeeded=error is None and not refusal, error=error))
         except Lost as lost:
             if _yields_to_loss(error):
                 raise lost from error
+        if refusal:
+            raise refusal
 
     async def __aenter__(self) -> Self:
-        checked(self._native.check())
         if self._canceller:
             raise RuntimeError("this guard is already in use by an `async with` block")
-        self._canceller = _Canceller(self)
+        self._enter()
+        self._canceller = Canceller(self)
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         canceller, self._canceller = self._canceller, None
-        release = self._release(succeeded=error is None, error=error)
+        refusal = self._writes and self._writes.uses and self._check_transactions(error)
+        if error is not None:
+            explain_idle_timeout(error)
+        release = self._release(succeeded=error is None and not refusal, error=error)
         if canceller and canceller.is_loop_closed():
             return  # the task is being garbage-collected, and cannot wait
         cancelled_by = canceller.stop(error) if canceller else None
@@ -171,6 +211,8 @@ class Guard:
                 raise lost from error
         if cancelled_by:
             raise cancelled_by from error
+        if refusal:
+            raise refusal
 
     def __del__(self) -> None:
         if getattr(self, "_released", True) or is_exiting():
@@ -197,72 +239,3 @@ class Guard:
 def _yields_to_loss(error: BaseException | None) -> bool:
     """Whether `Lost` replaces the way a block ended. Ctrl-C and cancellation pass through."""
     return error is None or (isinstance(error, Exception) and not isinstance(error, Lost))
-
-
-# The tasks that a lost lock has cancelled in this turn of their loop.
-_just_cancelled: weakref.WeakSet[object] = weakref.WeakSet()
-
-
-class _Canceller:
-    """Cancels the current task when a lock is lost, as `asyncio.timeout` does at its deadline."""
-
-    def __init__(self, guard: Guard) -> None:
-        import asyncio
-
-        if (task := asyncio.current_task()) is None:
-            raise RuntimeError("`async with` on a lock must run inside an asyncio task")
-        self._task = task
-        self._earlier_requests = task.cancelling()
-        self._lost: Lost | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        # A body that never yields cannot be cancelled, and so never pays for the watcher.
-        self._watcher: asyncio.Handle | asyncio.Task[None]
-        self._watcher = task.get_loop().call_soon(self._start, guard)
-
-    def _start(self, guard: Guard) -> None:
-        self._watcher = self._task.get_loop().create_task(self._watch(guard))
-        self._check_deadline(guard)
-
-    async def _watch(self, guard: Guard) -> None:
-        import asyncio
-
-        lost = await guard.wait_lost_async()
-        if self._is_cancelling():
-            await asyncio.sleep(0)  # the task receives that cancellation first
-        self._cancel(lost)
-
-    def _check_deadline(self, guard: Guard) -> None:
-        """After a pause, an overdue timer runs before the task resumes. The watcher runs after."""
-        try:
-            guard.check()
-        except Lost as lost:
-            if not self._is_cancelling():
-                self._cancel(guard._unless_released(lost))
-        else:
-            loop = self._task.get_loop()
-            # In this order, a pause between the two readings cannot make the timer late.
-            self._timer = loop.call_at(loop.time() + guard.remaining, self._check_deadline, guard)
-
-    def _is_cancelling(self) -> bool:
-        """Two pending cancellations raise one exception, which a timeout may take for its own."""
-        is_pending = self._task.cancelling() > self._earlier_requests
-        return is_pending and self._task not in _just_cancelled
-
-    def _cancel(self, lost: Lost | None) -> None:
-        if lost and not self._lost and self._task.cancel():
-            self._lost = lost
-            _just_cancelled.add(self._task)
-            self._task.get_loop().call_soon(_just_cancelled.discard, self._task)
-
-    def is_loop_closed(self) -> bool:
-        return self._task.get_loop().is_closed()
-
-    def stop(self, error: BaseException | None) -> Lost | None:
-        """Stop watching. Return the loss if `error` is a cancellation that it alone caused."""
-        import asyncio
-
-        self._watcher.cancel()
-        if self._timer:
-            self._timer.cancel()
-        is_only_request = self._lost and self._task.uncancel() <= self._earlier_requests
-        return self._lost if is_only_request and isinstance(error, asyncio.CancelledError) else None

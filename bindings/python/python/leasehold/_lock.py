@@ -1,7 +1,6 @@
 """A lock that has not been acquired yet."""
 
 import sys
-import threading
 from collections.abc import Mapping
 from types import FrameType
 from typing import Any
@@ -10,6 +9,7 @@ from . import _native
 from ._calls import wait, wait_async
 from ._connection import Connection
 from ._guard import Guard
+from ._transactions import take_option, task_or_thread
 
 
 class Lock:
@@ -19,7 +19,7 @@ class Lock:
     its body, at an `await` that suspends it.
     """
 
-    __slots__ = ("_blocks", "_connection", "_native", "_request", "_unmatched")
+    __slots__ = ("_blocks", "_checks", "_connection", "_native", "_request", "_unmatched")
 
     def __init__(
         self,
@@ -28,6 +28,9 @@ class Lock:
         arguments: tuple[object, ...],
         options: Mapping[str, object],
     ) -> None:
+        self._checks = True
+        if "check_transaction" in options:
+            options, self._checks = take_option(options)
         self._connection, self._request = connection, (kind, arguments, options)
         self._native = connection.describe(kind, arguments, options)
         self._blocks: dict[Guard, tuple[FrameType, object]] = {}
@@ -35,21 +38,21 @@ class Lock:
 
     def acquire(self) -> Guard:
         """Wait for the lock. Raise `Busy` or `Unavailable` when the option `wait` runs out."""
-        return Guard(wait(self._acquire(blocking=True)))
+        return Guard(wait(self._acquire(blocking=True)), self._checks)
 
     async def acquire_async(self) -> Guard:
         """See `acquire`."""
-        return Guard(await wait_async(self._acquire(blocking=True)))
+        return Guard(await wait_async(self._acquire(blocking=True)), self._checks)
 
     def try_acquire(self) -> Guard | None:
         """Acquire the lock if it is free, and return None otherwise."""
         native = wait(self._acquire(blocking=False))
-        return Guard(native) if native else None
+        return Guard(native, self._checks) if native else None
 
     async def try_acquire_async(self) -> Guard | None:
         """See `try_acquire`."""
         native = await wait_async(self._acquire(blocking=False))
-        return Guard(native) if native else None
+        return Guard(native, self._checks) if native else None
 
     def _acquire(self, *, blocking: bool) -> _native.Call:
         client, native = self._native
@@ -59,7 +62,7 @@ class Lock:
         return native.acquire(blocking)
 
     def __enter__(self) -> Guard:
-        block = (sys._getframe(1), _task_or_thread())
+        block = (sys._getframe(1), task_or_thread())
         guard = self.acquire()
         self._blocks[guard] = block
         return guard
@@ -76,7 +79,7 @@ class Lock:
             raise
 
     async def __aenter__(self) -> Guard:
-        block = (sys._getframe(1), _task_or_thread())
+        block = (sys._getframe(1), task_or_thread())
         guard = await (await self.acquire_async()).__aenter__()
         self._blocks[guard] = block
         return guard
@@ -100,7 +103,7 @@ class Lock:
         blocks = self._blocks.copy()
         found = [it for it in blocks if blocks[it][0] is frame]
         if not found:
-            wrapper, context = frame.f_locals.get("self", frame), _task_or_thread()
+            wrapper, context = frame.f_locals.get("self", frame), task_or_thread()
             wrapped = [it for it in blocks if blocks[it][0].f_locals.get("self") is wrapper]
             candidates = wrapped or list(blocks)
             found = [it for it in candidates if blocks[it][1] == context or len(candidates) == 1]
@@ -110,7 +113,7 @@ class Lock:
         if not found:
             raise RuntimeError("cannot tell which block ends here: use `with lock.acquire():`")
         _, context = self._blocks.pop(found[-1])
-        return [found[-1], *self._leave_unmatched(context)]
+        return [found[-1], *self._leave_unmatched(context)] if self._unmatched else [found[-1]]
 
     def _leave_unmatched(self, context: object) -> list[Guard]:
         """Blocks that cannot be told apart end together, with the last of them."""
@@ -123,10 +126,3 @@ class Lock:
         for guard in guards:
             del self._blocks[guard]
         return guards
-
-
-def _task_or_thread() -> object:
-    # Unlike `get_running_loop`, this raises nothing outside a loop, which is slow.
-    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
-    task = running_loop and running_loop() and sys.modules["asyncio"].current_task()
-    return task or threading.get_ident()

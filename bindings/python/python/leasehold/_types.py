@@ -41,6 +41,7 @@ class ClientOptions(TypedDict, total=False):
 class AdoptOptions(TypedDict, total=False):
     at_most: Duration | None
     progress_within: Duration | None
+    check_transaction: bool
     renew: bool
 
 
@@ -49,6 +50,7 @@ class LeaseOptions(TypedDict, total=False):
     label: str | None
     at_most: Duration | None
     progress_within: Duration | None
+    check_transaction: bool
 
 
 class CronOptions(LeaseOptions, total=False):

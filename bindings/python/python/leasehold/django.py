@@ -6,6 +6,7 @@ Under a test runner, the store is `TEST_URL`, the test database, or else memory.
 """
 
 import functools
+import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -13,27 +14,33 @@ from typing import Any, cast
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.core.signals import setting_changed
+from django.core.signals import request_started, setting_changed
 from django.db import connections
 from django.db.backends.base.creation import BaseDatabaseCreation
 
 from . import fence
 from ._client import Client
 from ._connection import Connection
-from ._django_tests import substitute_url
-from ._django_url import connect_arguments
+from ._django_tests import is_testing, substitute_url
+from ._django_url import connect_arguments, has_same_locks
 from ._errors import Invalid
 from ._guard import Guard
+from ._types import Duration
 from .fence import Stale
 
 __all__ = ["Stale", "claim", "create_table", "locks"]
 
 
 def claim(
-    guard: Guard | Mapping[str, int], *, using: str = "default", check_isolation: bool = True
+    guard: Guard | Mapping[str, int],
+    *,
+    using: str = "default",
+    check_isolation: bool = True,
+    idle_timeout: Duration | None = None,
 ) -> None:
     """`leasehold.fence.claim` on a database of `DATABASES`. Call it inside `atomic`."""
-    fence.claim(connections[using], guard, check_isolation=check_isolation)
+    database = connections[using]
+    fence.claim(database, guard, check_isolation=check_isolation, idle_timeout=idle_timeout)
 
 
 def create_table(apps: object, schema_editor: Any) -> None:
@@ -67,20 +74,51 @@ def _current() -> Connection:
 
 
 def _connect(options: Mapping[str, Any], database: Any) -> Client:
+    _hide_urls()
     stores = ("URL", "TEST_URL", "DATABASE")
     given = {key.lower(): it for key, it in options.items() if key not in stores}
     if database:
         url, password = connect_arguments(database)
         if "password_file" not in given:
             given.setdefault("password", password)
+        if "DATABASE" not in options and not is_testing():
+            _check_variable(url, "prefix" in given)
     elif not isinstance(url := options["URL"], str) or not url:
         raise ImproperlyConfigured('LEASEHOLD["URL"] is empty: set it, or remove it')
+    if is_testing():
+        # No CLI shares the locks of a test, so its variables are no reason to fail.
+        given.setdefault("token_base", 0)
+        given.setdefault("prefix", os.environ.get("LEASEHOLD_PREFIX") or None)
     try:
         return Client(url, **given)
     except (Invalid, TypeError) as error:
         origin = f" and DATABASES[{database.alias!r}]" if database else ""
         fix = '; LEASEHOLD = {"URL": ...} configures the store directly' if database else ""
         raise ImproperlyConfigured(f"in LEASEHOLD{origin}: {error}{fix}") from error
+
+
+def _check_variable(url: str, has_prefix: bool) -> None:
+    named = os.environ.get("LEASEHOLD_URL", "").strip()
+    if named not in ("", "memory:") and not has_same_locks(named, url, has_prefix):
+        raise ImproperlyConfigured(
+            "LEASEHOLD_URL names other locks than those in Django's database: set LEASEHOLD = "
+            '{"URL": os.environ["LEASEHOLD_URL"]}, or {"DATABASE": "default"} to ignore it'
+        )
+
+
+class _HiddenUrl(str):
+    """Error reports show the `repr` of each setting whose name does not suggest a secret."""
+
+    def __repr__(self) -> str:
+        return repr("*" * 20)
+
+
+def _hide_urls(**_: object) -> None:
+    options = getattr(settings, "LEASEHOLD", None)
+    if isinstance(options, Mapping):
+        urls = (it for it in ("URL", "TEST_URL") if type(options.get(it)) is str)
+        if hidden := {it: _HiddenUrl(options[it]) for it in urls}:
+            settings.LEASEHOLD = {**options, **hidden}
 
 
 class _LateBoundConnection:
@@ -126,6 +164,10 @@ def _deleting_locks(destroy: Callable[..., None]) -> Callable[..., None]:
 
 
 setting_changed.connect(_on_setting_changed)
+if settings.configured:
+    _hide_urls()
+else:
+    request_started.connect(_hide_urls)
 # PostgreSQL neither copies nor drops a database that has connections. Django sends no signal first,
 # and a test runner of our own would not help under pytest-django.
 for _name in ("clone_test_db", "destroy_test_db"):

@@ -9,11 +9,13 @@ from collections.abc import Mapping
 from functools import partial
 
 from . import _fence_sql as sql
-from ._errors import Invalid
+from . import _native
+from ._errors import Invalid, checked
 from ._fence_drivers import run, run_async
 from ._fence_redis import AsyncRedisClaim, RedisClaim
 from ._fence_sql import Stale
 from ._guard import Guard
+from ._types import Duration, encode
 
 __all__ = [
     "AsyncRedisClaim",
@@ -27,9 +29,15 @@ __all__ = [
     "create_table_async",
 ]
 
+_IDLE_TIMEOUT = 15 * 60
+
 
 def claim(
-    connection: object, guard: Guard | Mapping[str, int], *, check_isolation: bool = True
+    connection: object,
+    guard: Guard | Mapping[str, int],
+    *,
+    check_isolation: bool = True,
+    idle_timeout: Duration | None = None,
 ) -> None:
     """Record the guard's fencing token, and make other claims wait until this transaction ends.
 
@@ -38,22 +46,31 @@ def claim(
             SQLAlchemy, or a SQLAlchemy session, whose loaded objects are then expired.
         guard: A guard, all of whose names are claimed, or a fencing token for each resource.
         check_isolation: If False, you guarantee that a MySQL transaction has read nothing yet.
+        idle_timeout: How long the transaction may send nothing before PostgreSQL ends it; 0 sets
+            no timeout. With a guard, the default is 15 minutes or its TTL, whichever is longer.
 
     Raises:
         Stale: A later holder has claimed the resource. Let it roll the transaction back.
+        Lost: The guard no longer holds its lock.
         Invalid: There is no transaction or no table, or the transaction may read stale rows.
     """
-    run(connection, _plan(guard, check_isolation))
+    run(connection, _plan(guard, check_isolation, idle_timeout))
+    _check(guard)
 
 
 async def claim_async(
-    connection: object, guard: Guard | Mapping[str, int], *, check_isolation: bool = True
+    connection: object,
+    guard: Guard | Mapping[str, int],
+    *,
+    check_isolation: bool = True,
+    idle_timeout: Duration | None = None,
 ) -> None:
     """See `claim`. For asyncpg, and the async connections and sessions of psycopg or SQLAlchemy.
 
     The loaded objects of an `AsyncSession` are reloaded after the claim.
     """
-    await run_async(connection, _plan(guard, check_isolation))
+    await run_async(connection, _plan(guard, check_isolation, idle_timeout))
+    _check(guard)
 
 
 def create_table(connection: object) -> None:
@@ -77,6 +94,7 @@ def claim_redis(client: object, guard: Guard | Mapping[str, int]) -> RedisClaim:
 
     Raises:
         Stale: A later holder has claimed the resource.
+        Lost: The guard no longer holds its lock.
         Invalid: There are several resources, or the name has braces.
     """
     claimed = RedisClaim(client, _tokens(guard))
@@ -85,6 +103,7 @@ def claim_redis(client: object, guard: Guard | Mapping[str, int]) -> RedisClaim:
     except Exception as error:
         claimed._fall_back_to_one_key(error)
         claimed.run()
+    _check(guard)
     return claimed
 
 
@@ -96,15 +115,26 @@ async def claim_redis_async(client: object, guard: Guard | Mapping[str, int]) ->
     except Exception as error:
         claimed._fall_back_to_one_key(error)
         await claimed.run()
+    _check(guard)
     return claimed
 
 
-def _plan(guard: object, check_isolation: bool) -> sql.Plan:
+def _plan(guard: object, check_isolation: bool, idle_timeout: Duration | None) -> sql.Plan:
     if not isinstance(check_isolation, bool):
         raise TypeError(f"check_isolation must be a bool, not {type(check_isolation).__name__}")
     tokens = _tokens(guard)
-    ttl_ms = math.ceil(guard.ttl * 1000) if isinstance(guard, Guard) else None
-    return partial(sql.claim, tokens=tokens, ttl_ms=ttl_ms, check_isolation=check_isolation)
+    if idle_timeout is not None:
+        seconds = checked(_native.duration("idle_timeout", encode({"idle_timeout": idle_timeout})))
+    else:
+        seconds = max(guard.ttl, _IDLE_TIMEOUT) if isinstance(guard, Guard) else 0
+    idle_ms = min(math.ceil(seconds * 1000), 2**31 - 1)  # PostgreSQL takes no more
+    return partial(sql.claim, tokens=tokens, idle_ms=idle_ms, check_isolation=check_isolation)
+
+
+def _check(guard: object) -> None:
+    """After the claim, because `Stale` says more than `Lost`."""
+    if isinstance(guard, Guard):
+        guard.check()
 
 
 def _tokens(guard: object) -> Mapping[str, int]:

@@ -42,7 +42,7 @@ class Lock:
 
     Without a `timeout` the lock is renewed while its process lives. `sleep` has no effect, because
     waiters are notified. Pass `client` (with `prefix=""`) if the connection settings cannot be
-    derived from `redis`.
+    derived from `redis`. `check_transaction` is the option of `Client.lock`.
 
     `local.token` is the fencing token as bytes between `acquire` and `release`, and otherwise
     `None`. Unlike redis-py's token, it is not the value of the lock's key.
@@ -60,6 +60,7 @@ class Lock:
         raise_on_release_error: bool = True,
         *,
         client: Client | None = None,
+        check_transaction: bool = True,
     ) -> None:
         if type(redis).__module__.startswith("redis.asyncio"):
             raise TypeError("with redis.asyncio, use `async with leasehold.connect(url).lock(...)`")
@@ -71,6 +72,7 @@ class Lock:
         self.blocking_timeout = blocking_timeout
         self.raise_on_release_error = raise_on_release_error
         self.local = _ThreadLocal() if thread_local else SimpleNamespace(token=None)
+        self._check_transaction = check_transaction
         self._client = client or _client(*_connect_arguments(redis))
 
     @property
@@ -91,7 +93,7 @@ class Lock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         blocks = self.blocking if blocking is None else blocking
         wait = None if wait is None or wait == float("inf") else max(wait, 0)
-        options = LockOptions(wait=wait if blocks else 0)
+        options = LockOptions(wait=wait if blocks else 0, check_transaction=self._check_transaction)
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout
         elif self.timeout:
@@ -107,7 +109,8 @@ class Lock:
         """Release the lock. Raises `LockNotOwnedError` if it had been lost."""
         guard = self._acquired("release")
         self._set_guard(None)
-        with _redis_errors(self.name):
+        # A handler for an outage of Redis must not hide that a transaction is rolled back.
+        with _redis_errors(self.name, unless=Invalid):
             guard.release()
 
     def into_lease(self) -> str:
@@ -122,6 +125,7 @@ class Lock:
         options = AdoptOptions(renew=not self.timeout)
         if self.timeout and self.timeout > _MAX_TTL:
             options = AdoptOptions(at_most=self.timeout)
+        options["check_transaction"] = self._check_transaction
         # Before adopting: a failure afterwards would release the other lock.
         fields = lease.split(":") if isinstance(lease, str) else []
         if len(fields) > 1 and unquote(fields[1]) != self.name:
@@ -206,10 +210,12 @@ def _error(kind: type[Exception], message: str, name: str) -> Exception:
 
 
 @contextmanager
-def _redis_errors(name: str) -> Iterator[None]:
+def _redis_errors(name: str, unless: type[Error] | tuple[()] = ()) -> Iterator[None]:
     """Raise the exceptions that code written for redis-py catches."""
     try:
         yield
+    except unless:
+        raise
     except Error as error:
         kinds = {Lost: LockNotOwnedError, Unavailable: redis.ConnectionError}
         raise _error(kinds.get(type(error), redis.RedisError), str(error), name) from error

@@ -16,8 +16,7 @@ def memory_store() -> Iterator[Client]:
     This includes clients, locks and decorators that were created earlier. Their `wait`, `ttl` and
     `label` still apply, their other options do not, and their `close` does nothing.
     """
-    # The options suppress the warning about ignored environment variables.
-    client = Client("memory:", prefix="", token_base=0)
+    client = Client("memory:")
     test_stores.append(client._connection)
     try:
         with client:

@@ -1,0 +1,138 @@
+"""Refuses to end a lock before Django or SQLAlchemy has committed the writes made under it.
+
+The frameworks report their statements here, so a lock that writes nothing has nothing to look up.
+"""
+
+import re
+import sys
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from operator import attrgetter
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ._errors import Invalid
+
+_CHANGES = r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s"
+_WRITE = re.compile(rf"(?is)(?:\s|/\*.*?\*/|--[^\n]*)*+(?:WITH\b.*[()]\s*)?{_CHANGES}")
+_CLAIM = "INSERT INTO fences "
+
+# A guard that is left to expire never ends its watch.
+_MAX_NESTING = 64
+
+
+class Use(NamedTuple):
+    """What one transaction has done under one lock."""
+
+    abort: Callable[[Any, "Writes"], bool]
+    """If the transaction has unprotected changes, marks it for rollback and returns True."""
+    user: object
+    """The task or thread that used it last."""
+    is_claimed: bool
+
+
+class Writes:
+    """The transactions that one guard's work has used."""
+
+    __slots__ = ("earlier_error", "is_open", "uses")
+
+    is_open: bool
+    uses: "WeakKeyDictionary[Any, Use] | None"
+    earlier_error: BaseException | None
+    """The exception that was being handled when the lock was taken."""
+
+    def is_claimed(self, transaction: object) -> bool:
+        use = self.uses.get(transaction) if self.uses and transaction else None
+        return use is not None and use.is_claimed
+
+    def refusal(self) -> Invalid | None:
+        """Mark the uncommitted transactions for rollback, and return the error if there are any."""
+        # A thread that was only given the guard does not answer for the giver's transactions.
+        if not self.uses or self not in watching.get():
+            return None
+        current, is_early = task_or_thread(), False
+        for reference in self.uses.keyrefs():
+            if (transaction := reference()) is None or not (use := self.uses.get(transaction)):
+                continue
+            # A task that outlives the block has a transaction of its own.
+            goes_on = use.user is not current and not getattr(use.user, "done", lambda: True)()
+            if not use.is_claimed and not goes_on:
+                is_early |= use.abort(transaction, self)
+        return uncommitted() if is_early else None
+
+
+watching: ContextVar[tuple[Writes, ...]] = ContextVar("leasehold.writes", default=())
+
+_modules = sys.modules
+_has_django = _has_sqlalchemy = False
+_is_open = attrgetter("is_open")
+
+
+def watch() -> Writes | None:
+    """Begin to note the writes of this context. Without a framework there are none."""
+    global _has_django, _has_sqlalchemy
+    # Each module hooks its framework on import, which happens once however many threads ask.
+    if not _has_django and "django.db" in _modules:
+        from . import _transactions_django  # noqa: F401
+
+        _has_django = True
+    if not _has_sqlalchemy and "sqlalchemy" in _modules:
+        from . import _transactions_sqlalchemy  # noqa: F401
+
+        _has_sqlalchemy = True
+    if not _has_django and not _has_sqlalchemy:
+        return None
+    writes = Writes()
+    writes.is_open, writes.uses, writes.earlier_error = True, None, sys.exception()
+    outer = watching.get()
+    if outer and (outer[-1].is_open or len(outer) > 1):
+        watching.set((*filter(_is_open, outer[-_MAX_NESTING:]), writes))
+    else:
+        watching.set((writes,))
+    return writes
+
+
+def is_locked_write(sql: object) -> bool:
+    return any(map(_is_open, watching.get())) and isinstance(sql, str) and bool(_WRITE.match(sql))
+
+
+def note(transaction: object, abort: Callable[[Any, Writes], bool], sql: str = "") -> None:
+    """Tell the open locks of this context that `transaction` has been used."""
+    for writes in filter(_is_open, watching.get()):
+        if writes.uses is None:
+            writes.uses = WeakKeyDictionary()
+        is_claimed = sql.startswith(_CLAIM) or writes.is_claimed(transaction)
+        writes.uses[transaction] = Use(abort, task_or_thread(), is_claimed)
+
+
+def forget(transaction: object) -> None:
+    for writes in watching.get():
+        if writes.uses:
+            writes.uses.pop(transaction, None)
+
+
+def uncommitted() -> Invalid:
+    error = Invalid(
+        "the lock ended before its writes were committed, so they are rolled back: commit inside "
+        "the lock, or call claim() before the first read"
+    )
+    error.hint = "if the lock does not protect those rows, pass it check_transaction=False"
+    error.add_note(f"hint: {error.hint}")
+    return error
+
+
+def take_option(options: Any) -> tuple[Any, bool]:
+    """Split `check_transaction` from the options that the native module validates."""
+    others = dict(options)
+    checks = others.pop("check_transaction", True)
+    if not isinstance(checks, bool):
+        raise TypeError("check_transaction must be a boolean")
+    return others, checks
+
+
+def task_or_thread() -> object:
+    # Unlike `get_running_loop`, this raises nothing outside a loop, which is slow.
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    task = running_loop and running_loop() and sys.modules["asyncio"].current_task()
+    return task or threading.get_ident()

@@ -1,0 +1,343 @@
+"""A lock that ends before Django or SQLAlchemy commits is refused, and similar programs run."""
+
+import asyncio
+import os
+import threading
+import unittest
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, suppress
+
+import django
+import pymysql
+import redis
+import sqlalchemy as sa
+from asgiref.sync import async_to_sync, sync_to_async
+from django.conf import settings
+from django.db import connections, models, transaction
+from django.test import TestCase
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+
+import leasehold.redis
+from leasehold import Guard, Invalid
+from leasehold.fence import claim, claim_async, create_table
+from projects import POSTGRES, database_entry
+from support import REDIS, TIMEOUT, Case
+
+MYSQL = os.environ["LEASEHOLD_TEST_MYSQL"]
+
+pymysql.install_as_MySQLdb()
+settings.configure(DATABASES={"default": database_entry(POSTGRES), "mysql": database_entry(MYSQL)})
+django.setup()
+
+
+class DjangoAccount(models.Model):
+    balance = models.IntegerField()
+
+    class Meta:
+        app_label, db_table = "shop", "accounts"
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Account(Base):
+    __tablename__ = "accounts"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int]
+
+
+DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
+
+
+class Bank(Case):
+    database, driver = POSTGRES, "postgresql+psycopg"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.address = sa.make_url(self.database).set(drivername=self.driver)
+        self.engine = sa.create_engine(self.address, isolation_level="READ COMMITTED")
+        self.addCleanup(self.engine.dispose)
+        with self.engine.begin() as db:
+            db.execute(sa.text("DROP TABLE IF EXISTS accounts, fences"))
+            Base.metadata.create_all(db)
+            create_table(db)
+            db.execute(sa.insert(Account).values(id=7, balance=0))
+
+    def balance(self) -> int:
+        with self.engine.connect() as db:
+            return int(db.scalar(sa.select(sa.func.sum(Account.balance))))
+
+    def refused(self) -> AbstractContextManager[object]:
+        return self.assertRaisesRegex(Invalid, "commit inside the lock, or call claim")
+
+
+class Django(Bank):
+    alias = "default"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.accounts = DjangoAccount.objects.using(self.alias)
+        self.addCleanup(connections.close_all)
+
+    def atomic(self) -> transaction.Atomic:
+        return transaction.atomic(self.alias)
+
+    def deposit(self) -> None:
+        account = self.accounts.get()
+        account.balance += 1
+        account.save()
+
+    def test_each_exclusive_lock_is_refused_and_rolled_back_even_if_that_is_caught(self) -> None:
+        def block(lock: AbstractContextManager[object]) -> None:
+            with lock, self.atomic():
+                self.deposit()
+
+        def by_hand() -> None:
+            guard = self.locks.lock("a").acquire()
+            self.deposit()
+            guard.release()
+
+        async def in_a_coroutine() -> None:
+            async with self.locks.lock("a"):
+                await sync_to_async(self.deposit)()
+
+        lease = self.locks.lock("handed over").acquire().into_lease()
+        client = self.enterContext(redis.from_url(REDIS))
+        programs: list[Callable[[], object]] = [
+            lambda: block(self.locks.lock("a")),
+            lambda: block(self.locks.lock("a", "b")),
+            lambda: block(self.locks.lock("a", permits=1)),
+            lambda: block(self.locks.election("a").candidate("me")),
+            lambda: block(self.locks.adopt(lease)),
+            lambda: block(client.lock(self.id(), lock_class=leasehold.redis.Lock)),
+            lambda: self.locks.once_per("job", "1h", record=True).run(self.deposit),
+            self.locks.locked("a")(self.deposit),
+            by_hand,
+            async_to_sync(in_a_coroutine),
+        ]
+        for number, program in enumerate(programs):
+            with self.subTest(number):
+                with self.atomic(), self.refused():
+                    program()
+                self.assertEqual(self.balance(), 0)
+                self.assertTrue(self.is_free("a"))
+        self.assertEqual(self.locks.jobs("job")[0].last_run.outcome, "failed")
+
+    def test_a_raw_statement_counts_if_it_writes(self) -> None:
+        def run(sql: str) -> None:
+            with self.atomic(), self.locks.lock("a"), connections[self.alias].cursor() as cursor:
+                cursor.execute(sql)
+
+        run("WITH a AS (SELECT 1) SELECT REPLACE('update', 'a', 'b') FROM accounts FOR UPDATE")
+        with self.refused():
+            run("/* why */ -- and how\n update accounts SET balance = 1")
+        if self.alias == "default":
+            with self.refused():
+                run("WITH a AS (DELETE FROM accounts RETURNING id) SELECT * FROM a")
+
+    def test_a_claim_covers_only_its_own_transaction(self) -> None:
+        guard = self.locks.lock("a").acquire()
+        with self.atomic():
+            claim(connections[self.alias], guard)
+        with self.atomic(), self.refused():
+            self.deposit()
+            guard.release()
+
+    def test_a_claim_or_the_option_lets_the_commit_follow_the_release(self) -> None:
+        with self.atomic(), self.locks.lock("a") as guard:
+            claim(connections[self.alias], guard)
+            self.deposit()
+        with self.atomic():
+            self.locks.locked("a", check_transaction=False)(self.deposit)()
+            self.locks.once_per("job", "1h", check_transaction=False).run(self.deposit)
+        self.assertEqual(self.balance(), 3)
+
+    def test_a_request_may_read_under_a_lock_and_write_around_it(self) -> None:
+        with self.atomic():
+            self.deposit()
+            with self.locks.lock("a"):
+                self.accounts.select_for_update().get()
+            self.deposit()
+        self.assertEqual(self.balance(), 2)
+
+    def test_shared_locks_and_a_hand_over_are_not_checked(self) -> None:
+        with self.atomic():
+            with self.locks.lock("a", shared=True), self.locks.lock("b", permits=2):
+                self.deposit()
+            with self.locks.lock("c") as guard:
+                self.deposit()
+                guard.into_lease()
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_leader_commits_inside_its_term(self) -> None:
+        with self.locks.election("a").candidate("me"):
+            self.deposit()
+            with self.atomic():
+                self.deposit()
+        self.assertEqual(self.balance(), 2)
+
+    def test_an_after_commit_hook_may_release_or_lock(self) -> None:
+        with self.atomic():
+            guard = self.locks.lock("a").acquire()
+            self.deposit()
+            transaction.on_commit(guard.release, self.alias)
+            transaction.on_commit(self.locks.locked("a")(self.deposit), self.alias)
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_thread_that_was_given_the_guard_leaves_the_giver_s_transaction_alone(self) -> None:
+        def finish(guard: Guard) -> None:
+            with guard:
+                pass
+
+        for end in (finish, Guard.release):
+            with self.atomic(), ThreadPoolExecutor(1) as pool:
+                guard = self.locks.lock("a").acquire()
+                self.deposit()
+                pool.submit(end, guard).result()
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_test_case_behaves_as_production_does(self) -> None:
+        outer = self
+
+        class Deposits(TestCase):
+            databases = frozenset([outer.alias])
+
+            def runTest(self) -> None:
+                outer.locks.locked("a")(outer.deposit)()
+                outer.locks.locked("a")(outer.atomic()(outer.deposit))()
+                with outer.refused():
+                    outer.atomic()(outer.locks.locked("a")(outer.deposit))()
+                self.assertEqual(outer.accounts.get().balance, 2)
+
+        result = unittest.TestSuite([Deposits()]).run(unittest.TestResult())
+        self.assertEqual((result.testsRun, result.errors, result.failures), (1, [], []))
+
+
+class DjangoOnMysql(Django):
+    alias, database, driver = "mysql", MYSQL, "mysql+pymysql"
+
+
+class SqlAlchemy(Bank):
+    def deposit(self, session: Session) -> None:
+        session.get_one(Account, 7).balance += 1
+
+    def test_each_kind_of_change_is_refused_and_cannot_be_committed(self) -> None:
+        changes: list[Callable[[Session], object]] = [
+            self.deposit,
+            lambda it: (self.deposit(it), it.flush()),
+            lambda it: it.add(Account(id=8, balance=1)),
+            lambda it: it.delete(it.get(Account, 7)),
+            lambda it: it.execute(DEPOSIT),
+            lambda it: it.execute(sa.text("UPDATE accounts SET balance = 1")),
+        ]
+        for number, change in enumerate(changes):
+            with self.subTest(number), Session(self.engine) as session:
+                with self.refused(), self.locks.lock("a"):
+                    change(session)
+                with self.refused():
+                    session.commit()
+            self.assertEqual(self.balance(), 0)
+
+    def test_a_refused_connection_returns_to_its_pool_without_the_writes(self) -> None:
+        with self.refused(), self.engine.begin() as db, suppress(Invalid), self.locks.lock("a"):
+            db.execute(DEPOSIT)
+        with self.engine.begin() as db:
+            db.execute(DEPOSIT)
+        self.assertEqual(self.balance(), 1)
+
+    def test_work_that_fails_before_its_commit_keeps_its_error(self) -> None:
+        def work(session: Session) -> None:
+            session.execute(DEPOSIT)
+            raise KeyError
+
+        with Session(self.engine) as session:
+            self.assertRaises(KeyError, self.locks.locked("a")(work), session)
+            with self.assertRaises(KeyError):
+                guard = self.locks.lock("a").acquire()
+                try:
+                    work(session)
+                finally:
+                    guard.release()
+            session.rollback()
+            self.deposit(session)
+            session.commit()
+        self.assertEqual(self.balance(), 1)
+
+    def test_a_commit_a_claim_a_read_or_autocommit_passes(self) -> None:
+        with Session(self.engine) as session:
+            with self.locks.lock("a"):
+                self.deposit(session)
+                session.commit()
+                session.get(Account, 7)
+            for target in (lambda: session, session.connection):
+                with self.locks.lock("a") as guard:
+                    claim(target(), guard)
+                    self.deposit(session)
+                session.commit()
+        automatic = self.engine.execution_options(isolation_level="AUTOCOMMIT")
+        with automatic.connect() as db, self.locks.lock("a"):
+            db.execute(DEPOSIT)
+        self.assertEqual(self.balance(), 4)
+
+    def test_a_test_s_session_commits_inside_the_test_s_transaction(self) -> None:
+        for mode in ("create_savepoint", "conditional_savepoint"):
+            with self.engine.connect() as db:
+                db.begin()
+                with Session(db, join_transaction_mode=mode) as session, self.locks.lock("a"):
+                    self.deposit(session)
+                    session.commit()
+
+    def test_another_thread_s_transaction_is_its_own(self) -> None:
+        with Session(self.engine) as session:
+            with self.locks.lock("a"):
+                thread = threading.Thread(target=session.execute, args=[DEPOSIT])
+                thread.start()
+                thread.join()
+            session.commit()
+        self.assertEqual(self.balance(), 1)
+
+
+class SqlAlchemyOnMysql(SqlAlchemy):
+    database, driver = MYSQL, "mysql+pymysql"
+
+
+class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        engine = create_async_engine(self.address.set(drivername="postgresql+asyncpg"))
+        self.addAsyncCleanup(engine.dispose)
+        self.session = await self.enterAsyncContext(AsyncSession(engine))
+
+    async def test_a_write_of_the_task_or_of_a_finished_child_is_refused(self) -> None:
+        for start in (lambda it: it, asyncio.create_task):
+            with self.refused():
+                async with self.locks.lock("a"):
+                    await start(self.session.execute(DEPOSIT))
+            with self.refused():
+                await self.session.commit()
+            await self.session.rollback()
+        self.assertEqual(self.balance(), 0)
+
+    async def test_a_claim_passes(self) -> None:
+        async with self.session.begin(), self.locks.lock("a") as guard:
+            await claim_async(self.session, guard)
+            (await self.session.get_one(Account, 7)).balance += 1
+        self.assertEqual(self.balance(), 1)
+
+    async def test_a_task_that_outlives_the_block_has_its_own_transaction(self) -> None:
+        written, released = asyncio.Event(), asyncio.Event()
+
+        async def audit() -> None:
+            await self.session.execute(DEPOSIT)
+            written.set()
+            await released.wait()
+            await self.session.commit()
+
+        async with asyncio.timeout(TIMEOUT), self.locks.lock("a"):
+            task = asyncio.create_task(audit())
+            await written.wait()
+        released.set()
+        await task
+        self.assertEqual(self.balance(), 1)
