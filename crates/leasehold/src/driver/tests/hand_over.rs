@@ -118,7 +118,7 @@ async fn an_adoption_s_marker_is_not_listed_and_ends_with_a_shutdown() {
     let held = adopter.quiesce(SECOND).await.expect("answered");
     assert_eq!(held.len(), 1, "{held:?}");
     adopter.shutdown(SECOND).await.expect("released");
-    let left = Backend::list(&memory, "", None).await.expect("answered");
+    let left = memory.scan("", None).await.expect("answered");
     assert!(left.entries.is_empty(), "{left:?}");
 }
 
