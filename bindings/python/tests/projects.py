@@ -73,13 +73,14 @@ class Project(Case):
 
     def launch(self, *arguments, **variables):
         """Start `python -m ARGUMENTS` in the project. `output()` returns what it has printed."""
+        is_django = arguments[0] in ("django", "gunicorn")
         environment = {
             **os.environ,
             "PYTHONPATH": os.pathsep.join(map(os.path.abspath, [self.folder, "python"])),
             "PYTHONUNBUFFERED": "1",
-            "DJANGO_SETTINGS_MODULE": "settings" if arguments[0] in ("django", "gunicorn") else "",
+            "DJANGO_SETTINGS_MODULE": "settings" if is_django else "",
             "DATABASE_URL": POSTGRES,
-            "LEASEHOLD_URL": REDIS,
+            "LEASEHOLD_URL": "" if is_django else REDIS,
             "REDIS_URL": REDIS,
             **variables,
         }
