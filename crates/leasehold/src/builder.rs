@@ -427,7 +427,7 @@ impl ClientBuilder {
         let settings = Settings {
             store,
             drift: self.drift,
-            token_base: self.token_base,
+            token_base: self.token_base.unwrap_or(0),
             named_process: self.process.unwrap_or_else(std::process::id),
             random: self.random,
             meter: self.meter,
