@@ -206,10 +206,7 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     found.push(RENEW.good(took(renewal)));
 
     // Before the other steps, because latency may be why one of them fails.
-    let seen = format!(
-        "latency up to {:?}, with a TTL of {ttl:?}",
-        rounded(slowest)
-    );
+    let seen = format!("latency up to {:?}", rounded(slowest));
     // A renewal that is this slow leaves no time for another try.
     found.push(if slowest > ttl / 20 {
         SPEED.risk(seen)

@@ -148,12 +148,22 @@ fn the_ci_pipeline_keeps_its_lock_between_steps() {
         let variables = "while read -r line; do export \"$line\"; done < vars";
         let said = shell(&store, &format!("{runner}; {variables}\n{script}")).end();
         assert_eq!(said.code(), 0, "{step}: {said:?}");
+        said.stdout
     };
     let (release, work) = steps.split_last().unwrap();
+    let mut log = String::new();
     for step in work {
-        run(step);
+        log += &run(step);
         assert_eq!(store.status("staging")["holders"][0]["label"], "run 7");
     }
+    // GitHub decodes `%25` in a workflow command.
+    let mask = log.lines().find_map(|it| it.strip_prefix("::add-mask::"));
+    let exported = std::fs::read_to_string(store.path().join("vars")).unwrap();
+    assert!(exported.contains("%25"), "{exported}");
+    assert_eq!(
+        exported,
+        format!("LEASE={}\n", mask.unwrap().replace("%25", "%"))
+    );
     assert!(release.starts_with("if: always()"), "{release}");
     run(release);
     assert!(!store.is_held("staging"));

@@ -171,7 +171,7 @@ fn the_documented_setup_of_redlock_runs() {
     let (_, script) = page.split_once("```sh\n").unwrap();
     let (script, _) = script.split_once("```").unwrap();
     let (_, commands) = script
-        .split_once("redlock://10.0.0.1,10.0.0.2,10.0.0.3\n")
+        .split_once("redlock://10.0.0.1,10.0.0.2,10.0.0.3'\n")
         .unwrap();
     let nodes = Nodes::start();
     let store = nodes.store("");
