@@ -330,6 +330,14 @@ pub(super) mod tests {
         fn demand(&self) -> Demand {
             *self.lock().unwrap()
         }
+
+        fn stake(&self) -> Demand {
+            self.demand()
+        }
+
+        fn reclaim(&self, _: &Owner, _: bool) -> Option<(Name, Reclaim)> {
+            None
+        }
     }
 
     /// An activity in virtual time, and the demand of its only client.

@@ -462,7 +462,7 @@ mod tests {
             }
             let [a, b, c] = listeners.each_ref().map(|it| it.local_addr().unwrap());
             let config = Config::from_url(&format!("redis-sentinel://{a},{b},{c}/main")).unwrap();
-            let watch = Watch::new(&config).unwrap();
+            let watch = Watch::new(&config, &Router::of(&config)).unwrap();
             *watch.last.lock().await = Some((2, Stage::Current));
             let primary = watch.primary().await;
             assert_eq!(primary.is_ok(), responding == 2, "{primary:?}");
