@@ -210,7 +210,7 @@ fn no_output_contains_a_piece_of_any_password() {
     // The pieces look like hosts, ports and names, and are joined by any other characters.
     let passwords = "([/?#@:,&=%]|[/?@:,]|[ -/:-@\\[-`{-~é\n]|zq|4711){1,9}";
     let seeded = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    // A case parses some eighty URLs, and each of MySQL's reads the option files.
+    // A case parses some eighty URLs.
     let cases = if leasehold_tests::is_deep() {
         1000
     } else {

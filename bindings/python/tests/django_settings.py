@@ -181,6 +181,9 @@ class Settings(Project):
         expected = {**given, "host": "/run/pg", "options": r"-c x=1 -c role=a\ b"}
         self.assertEqual({key: found[key] for key in expected}, expected)
         self.assertNotIn("secret", str(found))
+        with patch.dict(os.environ, PGOPTIONS="-c y=2"):
+            found = self.query(POSTGRES, {"assume_role": "a"})
+        self.assertEqual(found["options"], "-c y=2 -c role=a")
         for options, mode in [
             ({"ssl": {"ca": ca}}, "verify_identity"),
             ({"ssl": {"ca": ca, "check_hostname": False}}, "verify_ca"),

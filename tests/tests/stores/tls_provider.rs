@@ -53,7 +53,7 @@ async fn offered_groups(url: &str, listener: &TcpListener) -> Vec<NamedGroup> {
 }
 
 #[tokio::test]
-async fn the_provider_of_the_process_is_used_unchanged_and_only_redis_installs_one() {
+async fn the_provider_of_the_process_is_used_unchanged_and_none_is_installed() {
     let Some(case) = env::var_os(CHILD) else {
         for case in ["none", "own"] {
             let mut child = Command::new(env::current_exe().unwrap());
@@ -71,10 +71,9 @@ async fn the_provider_of_the_process_is_used_unchanged_and_only_redis_installs_o
         offered_groups(url, listeners.last().unwrap()).await
     };
     if case == "none" {
-        for (url, first) in STORES.into_iter().rev() {
+        for (url, first) in STORES {
             assert_eq!(offered(url).await[0], first, "{url}");
-            let is_installed = CryptoProvider::get_default().is_some();
-            assert_eq!(is_installed, url.starts_with("rediss"), "{url}");
+            assert!(CryptoProvider::get_default().is_none(), "{url}");
         }
         return;
     }

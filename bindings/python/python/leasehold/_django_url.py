@@ -81,7 +81,9 @@ def _postgres(database: Any, options: dict[str, Any]) -> str:
         )
     if role := database.settings_dict["OPTIONS"].get("assume_role"):
         escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
-        options["options"] = f"{options.get('options', '')} -c role={escaped}".strip()
+        # The URL's options replace those of the variable, which Django's connections still get.
+        own = options.get("options", os.environ.get("PGOPTIONS", ""))
+        options["options"] = f"{own} -c role={escaped}".strip()
     if "sslcert" in options and "PGSSLKEY" not in os.environ:
         # libpq's default. In a URL, `sslcert` without a key would name the CA.
         options.setdefault("sslkey", os.path.expanduser("~/.postgresql/postgresql.key"))

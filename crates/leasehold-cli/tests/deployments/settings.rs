@@ -9,7 +9,7 @@ use std::{
 
 use leasehold_testkit::servers::{
     EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble,
-    refusing_address, require,
+    refusing_address,
 };
 use serde_json::json;
 
@@ -125,7 +125,7 @@ fn etcd(table: &Table) {
 }
 
 fn zookeeper(table: &Table) {
-    let (server, _) = (ZooKeeperEnsemble::start(1), require("strace"));
+    let server = ZooKeeperEnsemble::start(1);
     table.check(&server.url(), &[]);
 }
 
@@ -188,5 +188,5 @@ tests!(
     etcd postgres redis s3
     #[ignore = "deep: it starts an API server"] kubernetes
     #[ignore = "deep: it starts a server"] mysql
-    #[ignore = "deep: it needs strace"] zookeeper
+    #[ignore = "deep: it starts a server"] zookeeper
 );

@@ -395,26 +395,3 @@ async fn the_ca_file_of_a_pool_is_the_only_trust_root() {
     let said = String::from_utf8_lossy(&child.stdout);
     assert!(said.contains(" 1 passed"), "{said}");
 }
-
-/// As with `native-tls`, which the pool itself may use.
-#[tokio::test]
-#[ignore = "deep: a server for each certificate"]
-async fn a_pool_accepts_a_host_in_the_common_name_of_a_certificate_without_other_names() {
-    let authority = leasehold_testkit::servers::Authority::new();
-    for (common_name, other_names, is_accepted) in [
-        ("127.0.0.1", "", true),
-        ("*.0.0.1", "", false),
-        ("127.0.0.1", "DNS:other.test", false),
-    ] {
-        let identity = authority.issue(common_name, other_names, 2);
-        let server = MariadbServer::start_with(&[
-            &format!("--ssl-cert={}", identity.cert.display()),
-            &format!("--ssl-key={}", identity.key.display()),
-        ]);
-        let (url, ca) = (server.url(), authority.ca().display().to_string());
-        let url = format!("{url}?ssl-mode=VERIFY_IDENTITY&ssl-ca={ca}");
-        let pool = sqlx::MySqlPool::connect_lazy(&url).unwrap();
-        let store = Mysql::connect(Config::from_pool(&pool)).await;
-        assert_eq!(store.is_ok(), is_accepted, "{common_name}: {store:?}");
-    }
-}

@@ -52,7 +52,7 @@ fn mariadb_logins_and_logouts() {
 
 #[test]
 #[ignore = "deep: a server with accounts"]
-fn client_defaults_are_named_and_never_applied() {
+fn client_defaults_are_never_applied() {
     const NOT_APPLIED: &str = "like other drivers, Leasehold applies no client defaults";
     let (server, folder) = (MariadbServer::start_with(&[]), tempfile::tempdir().unwrap());
     user(&server);
@@ -71,8 +71,6 @@ fn client_defaults_are_named_and_never_applied() {
         case.vendor_args.retain(|it| it != "-psecret");
         case.differs(NOT_APPLIED)
     };
-    let mut without_host = case("MYSQL_HOST", "", "", Connects);
-    without_host.url = without_host.url.replace("127.0.0.1", "");
     let mut misspelt = case("a misspelt database", "", "", Refused("database's name"));
     misspelt.url = misspelt.url.replace("/test", "/tset");
     Table::new(mariadb)
@@ -81,11 +79,6 @@ fn client_defaults_are_named_and_never_applied() {
                 .env("MYSQL_TCP_PORT", closed.port().to_string())
                 .env("MYSQL_PWD", "wrong")
                 .home_file(".my.cnf", &file),
-        )
-        .case(
-            without_host
-                .env("MYSQL_HOST", "127.1")
-                .warns("MYSQL_HOST sets host"),
         )
         .case(without_password("MYSQL_PWD").env("MYSQL_PWD", "secret"))
         .case(without_password("an option file").home_file(".my.cnf", &file))

@@ -74,8 +74,6 @@ fn a_ca_file_is_the_only_trust_root() {
     };
     let (chain, full) = ("ssl-mode=VERIFY_CA&", "ssl-mode=VERIFY_IDENTITY&");
     let lone = format!("ssl-cert={}", public.client("x").combined().display());
-    let option_file = private.dir().join("my.cnf");
-    fs::write(&option_file, "[client]\nssl_verify_server_cert\n").unwrap();
     Table::new(mariadb)
         .case(case("the default", "", "", Connects))
         .case(case(
@@ -102,12 +100,6 @@ fn a_ca_file_is_the_only_trust_root() {
             pinned("REQUIRED, other CA", "ssl-mode=REQUIRED&", &wrong, Connects)
                 .warns("CA file is not used")
                 .differs("as in MySQL's client, an explicit mode decides"),
-        )
-        .case(
-            case("an option file", "ssl-mode=REQUIRED", "", Connects)
-                .home_file(".my.cnf", option_file)
-                .warns(".my.cnf sets ssl-verify-server-cert")
-                .differs("like other drivers, Leasehold applies no option file"),
         )
         .run();
     client_certificates(&server, &public, &private);

@@ -26,8 +26,6 @@ config! {
         address: String,
     }
     optional {
-        /// The bucket in the URL's `default_region`, if `AWS_REGION` overrides that.
-        fallback: Option<Arc<dyn ObjectStore>> = None,
         look_every: Duration = LOOK_EVERY,
         prefix: String = String::new(),
         machine: Option<String> = None,
@@ -65,11 +63,7 @@ impl Config {
                 url.clone().idle_timeout()?;
                 url.options.push(("pool_idle_timeout", timeout));
             }
-            let mut fallback = provider::open_in_default_region(url, bucket)?;
-            let store = provider::open(url, bucket);
-            let store = store.or_else(|failure| fallback.take().ok_or(failure))?;
-            let mut config = Self::from_store(store, &folder)?;
-            config.fallback = fallback;
+            let mut config = Self::from_store(provider::open(url, bucket)?, &folder)?;
             config.address = format!("{}://{bucket}/{folder}", url.parts.scheme);
             config.with_look_every(look_every).with_common(url)
         })

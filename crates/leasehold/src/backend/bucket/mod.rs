@@ -23,7 +23,7 @@
 //! `docs/stores/bucket.md` in Leasehold's repository has the setup, the options and all limits.
 
 pub use self::{config::Config, objects::Objects};
-use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};
+use crate::backend::{Failure, hedge::Context, register::RegisterStore};
 
 mod cache;
 mod canary;
@@ -56,16 +56,7 @@ impl Bucket {
     ///
     /// Safe: the object `~canary` may have been written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let opened = config.clone().open(Self::open).await;
-        let (Err(_), Some(store)) = (&opened, config.fallback.clone()) else {
-            return opened;
-        };
-        let config = Config { store, ..config };
-        let Ok(bucket) = config.open(Self::open).await else {
-            return opened;
-        };
-        warnings::advise("AWS_REGION is ignored: the bucket is in the URL's default_region".into());
-        Ok(bucket)
+        config.open(Self::open).await
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {

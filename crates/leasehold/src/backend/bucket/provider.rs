@@ -1,6 +1,6 @@
 //! Opening a bucket at its provider, with what the environment and the URL say.
 
-use std::{env, sync::Arc};
+use std::sync::Arc;
 
 use object_store::{
     ObjectStore, RetryConfig,
@@ -129,22 +129,6 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
                 .map(|it| Arc::clone(it.credentials()))
                 .map_err(refused)
         ),
-    }
-}
-
-/// The bucket in the URL's `default_region`, unless [`open`] uses that region too.
-pub(super) fn open_in_default_region(
-    url: &Url<'_>,
-    bucket: &str,
-) -> Result<Option<Arc<dyn ObjectStore>>, Failure> {
-    let mut url = url.clone();
-    let mut regions = url.options.iter_mut().filter(|it| it.0.ends_with("region"));
-    match (regions.next(), regions.next(), env::var("AWS_REGION")) {
-        (Some(option), None, Ok(region)) if option.0.contains("default") && option.1 != region => {
-            option.0 = "region";
-            open(&mut url, bucket).map(Some)
-        }
-        _ => Ok(None),
     }
 }
 

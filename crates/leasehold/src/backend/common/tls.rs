@@ -49,13 +49,8 @@ pub(crate) struct Tls {
     pub(crate) verify: Verify,
     /// Whether the system's roots are trusted in addition to `ca`.
     pub(crate) system_roots: bool,
-    /// Whether a certificate without a `subjectAltName` may name its host in the common name.
-    pub(crate) accepts_common_name: bool,
     /// Hosts that a certificate may name in place of the one that is dialed.
     pub(crate) aliases: Vec<String>,
-    /// Trusted in place of the system's roots if it has none.
-    #[cfg(feature = "tls")]
-    pub(crate) fallback_roots: &'static [rustls::pki_types::CertificateDer<'static>],
     /// Saves a second hello with a server that accepts only this curve, as PostgreSQL before
     /// version 18 does by default.
     pub(crate) prefers_p256: bool,

@@ -23,8 +23,6 @@ config! {
         context: Option<String> = None,
         prefix: String = String::new(),
         machine: Option<String> = None,
-        /// Whether `ALL_PROXY` stands in for `HTTPS_PROXY`.
-        uses_all_proxy: bool = false,
         files: Retained = Retained::default(),
         plugins: Runner = Runner::default(),
     }

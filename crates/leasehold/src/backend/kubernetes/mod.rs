@@ -23,7 +23,7 @@
 //! limits.
 
 pub use self::{config::Config, leases::Leases};
-use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};
+use crate::backend::{Failure, hedge::Context, register::RegisterStore};
 
 mod api;
 mod config;
@@ -55,17 +55,7 @@ impl Kubernetes {
     ///
     /// Safe: nothing is written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let opened = config.clone().open(Self::open).await;
-        if !opened.as_ref().is_err_and(Failure::is_transient) || !proxy::has_fallback() {
-            return opened;
-        }
-        let config = Config {
-            uses_all_proxy: true,
-            ..config
-        };
-        let store = config.open(Self::open).await.or(opened)?;
-        warnings::advise("using ALL_PROXY, because a direct connection to the API server failed: set HTTPS_PROXY".into());
-        Ok(store)
+        config.open(Self::open).await
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {

@@ -8,18 +8,9 @@ use reqwest::Url;
 use super::credentials::Access;
 use crate::backend::Failure;
 
-/// Whether only `ALL_PROXY` names a proxy. kubectl ignores it, so it is used only for a server that
-/// cannot be reached directly.
-pub(super) fn has_fallback() -> bool {
-    variable("ALL_PROXY").is_some() && variable("HTTPS_PROXY").is_none()
-}
-
 /// The cluster's `proxy-url`, or else the proxy that the variables name for its server.
-pub(super) fn select(access: &Access, uses_all_proxy: bool) -> Result<Option<Url>, Failure> {
-    let name = match uses_all_proxy {
-        true => "ALL_PROXY".into(),
-        false => format!("{}_PROXY", access.server.scheme().to_uppercase()),
-    };
+pub(super) fn select(access: &Access) -> Result<Option<Url>, Failure> {
+    let name = format!("{}_PROXY", access.server.scheme().to_uppercase());
     let port = access.server.port_or_known_default().unwrap_or(0);
     let is_exempt = is_exempt(
         access.host(),

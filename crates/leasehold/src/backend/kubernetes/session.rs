@@ -102,8 +102,8 @@ impl Session {
                 ..last.clone()
             });
         }
-        let (own, uses_all_proxy) = (access.clone(), config.uses_all_proxy);
-        let transport = read_files(config, move || Transport::new(&own, uses_all_proxy)).await;
+        let own = access.clone();
+        let transport = read_files(config, move || Transport::new(&own)).await;
         let (mut transport, base) = transport.inspect_err(|_| config.plugins.reset())?;
         transport.idle_timeout = MAX_IDLE.min(config.idle_timeout.unwrap_or(MAX_IDLE));
         Ok(Self {
@@ -181,8 +181,8 @@ fn time_until(expiry: SystemTime, config: &Config) -> Duration {
 
 impl Transport {
     /// Also returns the URL to send requests to. It may block.
-    fn new(access: &Access, uses_all_proxy: bool) -> Result<(Self, Url), Failure> {
-        let proxy = proxy::select(access, uses_all_proxy)?;
+    fn new(access: &Access) -> Result<(Self, Url), Failure> {
+        let proxy = proxy::select(access)?;
         let (mut tls, verifier) = tls::config_from_pem(&access.pem, access.verify)?;
         let base = server_name::apply(access, proxy.is_some(), &mut tls, verifier)?;
         let resolver = Resolver((base != access.server).then(|| access.host().into()));

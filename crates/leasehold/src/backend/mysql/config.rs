@@ -2,7 +2,7 @@
 
 use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
-use super::{client_defaults, endpoint::Endpoint, jdbc, logins::Logins};
+use super::{endpoint::Endpoint, jdbc, logins::Logins};
 use crate::backend::{
     Failure, Finding,
     common::{
@@ -59,7 +59,6 @@ impl Config {
             url.ignore(IGNORED);
             let mut config = Self::new(jdbc::endpoint(url)?);
             let endpoint = &config.endpoint;
-            config.warnings = client_defaults::ignored(endpoint, url.parts.nodes[0].hosts);
             if endpoint.mode < Mode::VerifyCa && endpoint.tls.ca.is_some() {
                 let seen = "the CA file is not used in this SSL mode";
                 config.warnings.push(TLS.risk(seen));

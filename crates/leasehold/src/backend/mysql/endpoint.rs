@@ -15,7 +15,7 @@ use crate::backend::{
     },
 };
 
-pub(super) const DEFAULT_PORT: u16 = 3306;
+const DEFAULT_PORT: u16 = 3306;
 
 const SWITCH: [(&str, bool); 2] = [("true 1 on", true), ("false 0 off", false)];
 

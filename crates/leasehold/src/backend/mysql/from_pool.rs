@@ -37,7 +37,7 @@ impl Config {
 
 impl Endpoint {
     /// `tls` has the files that were last valid.
-    pub(super) fn from_pool(options: &MySqlConnectOptions, mut tls: Tls) -> Self {
+    pub(super) fn from_pool(options: &MySqlConnectOptions, tls: Tls) -> Self {
         let mode = match options.get_ssl_mode() {
             MySqlSslMode::Disabled => Mode::Disable,
             MySqlSslMode::Preferred => Mode::Prefer,
@@ -60,10 +60,6 @@ impl Endpoint {
         let has_cleartext = shown != format!("{:?}", copy.enable_cleartext_plugin(false));
         let password = url.password().and_then(|it| decoded(it).ok());
         let is_pinned = mode >= Mode::VerifyCa && paths[0].is_some();
-        // The pool may rely on the roots that `sqlx` bundles.
-        tls.fallback_roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
-        // It may also rely on `native-tls`, which follows the vendors' clients in this.
-        tls.accepts_common_name = true;
         Self {
             host: host.into(),
             port: options.get_port(),

@@ -26,7 +26,6 @@ use std::sync::Arc;
 pub use self::{config::Config, table::Table};
 use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
-mod client_defaults;
 mod config;
 mod connection;
 mod endpoint;

@@ -81,15 +81,6 @@ impl Config {
         })
     }
 
-    /// The same with only the URL's `options`, as libpq has them, if `PGOPTIONS` adds any.
-    pub(super) fn without_inherited_options(&self) -> Option<Self> {
-        let mut config = self.clone();
-        for server in &mut config.servers {
-            server.options = Some(server.own_options.take()?).filter(|it| !it.is_empty());
-        }
-        Some(config)
-    }
-
     /// The current settings for one of the servers.
     pub(super) fn server(&self, index: usize) -> Server {
         match &self.pool {

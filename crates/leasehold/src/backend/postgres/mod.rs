@@ -71,19 +71,7 @@ impl Postgres {
                 warnings::advise(finding.to_string());
             }
         }
-        let fallback = config.without_inherited_options();
-        let opened = config.open(Self::open).await;
-        let (Err(failure), Some(fallback)) = (&opened, fallback) else {
-            return opened;
-        };
-        if failure.is_transient() && failure.message() != failure::read_only().message() {
-            return opened;
-        }
-        let Ok(store) = fallback.open(Self::open).await else {
-            return opened;
-        };
-        warnings::advise(format!("PGOPTIONS is ignored, because with it: {failure}"));
-        Ok(store)
+        config.open(Self::open).await
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {

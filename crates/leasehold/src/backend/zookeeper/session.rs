@@ -115,8 +115,8 @@ impl Session {
         self.has_window.get_or_try_init(estimate).await.copied()
     }
 
-    /// Makes the timeout and the window valid for the responses so far. A session survives a
-    /// restart of its servers with other settings, so both are learned again after a disconnect.
+    /// Makes the window valid for the responses so far. A session survives a restart of its server
+    /// in an ensemble, so one that seemed standalone is checked again after a disconnect.
     pub(super) async fn recheck(&self, tree: &Tree) -> Result<(), Failure> {
         let mut checked = self.checked.lock().await;
         checked.take_if(has_changed);
@@ -124,7 +124,6 @@ impl Session {
             return Ok(());
         }
         let states = self.client.state_watcher();
-        Box::pin(self.dialer.recheck()).await?;
         if self.window().is_none() && !self.recheck_standalone(tree).await? {
             return Ok(());
         }

@@ -87,9 +87,6 @@ impl Tls {
         roots.add_parsable_certificates(authorities.iter().cloned());
         if self.verify != Verify::None && (self.ca.is_none() || self.system_roots) {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            if roots.is_empty() {
-                roots.add_parsable_certificates(self.fallback_roots.iter().cloned());
-            }
         }
         let provider = match self.prefers_p256 {
             true => provider::preferring_p256(),
@@ -97,7 +94,6 @@ impl Tls {
         };
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
             level: self.verify,
-            accepts_common_name: self.accepts_common_name,
             aliases: (self.aliases.iter())
                 .filter_map(|it| it.clone().try_into().ok())
                 .collect(),

@@ -13,15 +13,11 @@ use rustls::{
 
 use super::Verify;
 
-/// The encoded OID 2.5.29.30.
-const NAME_CONSTRAINTS: [u8; 5] = [6, 3, 0x55, 0x1d, 0x1e];
-
 /// Handshake signatures are checked at every level, against the bare public key: rustls's parser
 /// refuses X.509 v1 certificates, which libpq accepts where it does not verify.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) level: Verify,
-    pub(super) accepts_common_name: bool,
     pub(super) aliases: Vec<ServerName<'static>>,
     pub(super) roots: RootCertStore,
     /// The certificates of the CA file.
@@ -46,17 +42,7 @@ impl ServerCertVerifier for Verifier {
         let has_alias = (self.aliases.iter()).any(|it| verify_server_name(&parsed, it).is_ok());
         let host = match self.level {
             Verify::Full if has_alias => Ok(()),
-            Verify::Full => verify_server_name(&parsed, name).or_else(|error| {
-                // Name constraints are checked only against the `subjectAltName`.
-                let mut issuers = self.pinned.iter().chain(intermediates);
-                let is_named = self.accepts_common_name
-                    && !issuers.any(|it| it.windows(5).any(|it| it == NAME_CONSTRAINTS))
-                    && matches!(&error, Error::InvalidCertificate(
-                        CertificateError::NotValidForNameContext { presented, .. }
-                    ) if presented.is_empty())
-                    && common_name(certificate).is_some_and(|it| covers(it, &name.to_str()));
-                is_named.then_some(()).ok_or(error)
-            }),
+            Verify::Full => verify_server_name(&parsed, name),
             _ => Ok(()),
         };
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
@@ -124,44 +110,15 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// The fields of a certificate of any version, from its subject on (RFC 5280, section 4.1).
-fn from_subject(certificate: &[u8]) -> Option<&[u8]> {
+/// The encoded `SubjectPublicKeyInfo` of a certificate of any version (RFC 5280, section 4.1).
+pub(super) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
     const VERSION: u8 = 0xa0;
     let mut fields = element(element(certificate)?.0)?.0;
-    // Serial number, signature algorithm, issuer and validity come before it.
-    for _ in 0..4 + usize::from(*fields.first()? == VERSION) {
+    // Serial number, signature algorithm, issuer, validity and subject come before it.
+    for _ in 0..5 + usize::from(*fields.first()? == VERSION) {
         fields = element(fields)?.1;
     }
-    Some(fields)
-}
-
-/// The encoded `SubjectPublicKeyInfo`.
-pub(super) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
-    let fields = element(from_subject(certificate)?)?.1;
     Some(&fields[..fields.len() - element(fields)?.1.len()])
-}
-
-fn common_name(certificate: &[u8]) -> Option<&str> {
-    const OID: &[u8] = &[0x55, 4, 3];
-    let mut names = element(from_subject(certificate)?)?.0;
-    loop {
-        let (set, rest) = element(names)?;
-        if let (OID, value) = element(element(set)?.0)? {
-            return str::from_utf8(element(value)?.0).ok();
-        }
-        names = rest;
-    }
-}
-
-/// Whether `pattern` is `host`, or has a wildcard for its first label.
-fn covers(pattern: &str, host: &str) -> bool {
-    let is_name = host.parse::<std::net::IpAddr>().is_err();
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((_, parent))) => {
-            is_name && domain.contains('.') && domain.eq_ignore_ascii_case(parent)
-        }
-        _ => pattern.eq_ignore_ascii_case(host),
-    }
 }
 
 /// The content of a certificate's `signatureAlgorithm`.
@@ -175,7 +132,8 @@ fn public_key(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((kind, element(rest)?.0.strip_prefix(&[0])?))
 }
 
-/// The content of the first DER element, and what follows it.
+/// The content of the first DER element, and what follows it. Two fields of a certificate are all
+/// that is needed, which is not worth the build time of an X.509 parser.
 fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = der.get(1..)?.split_first()?;
     let (length, rest) = match length {
@@ -195,7 +153,7 @@ mod tests {
     #[test]
     fn any_certificate_is_read_or_refused() {
         leasehold_fuzz::check!().for_each(|der: &[u8]| {
-            let _ = (super::public_key(der), super::common_name(der));
+            let _ = (super::public_key(der), super::signature_algorithm(der));
         });
     }
 }

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use super::security::IGNORED;
 use crate::backend::{
     Failure,
     common::{
@@ -154,11 +153,12 @@ pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
         }
         "PGCHANNELBINDING" => (lacks("channel_binding"), false),
         "PGGSSENCMODE" => (lacks("gssencmode"), false),
-        "PGOPTIONS" | "PGREQUIREAUTH" | "PGREQUIREPEER" => (true, false),
+        "PGOPTIONS" => (lacks("options"), false),
+        "PGREQUIREAUTH" | "PGREQUIREPEER" => (true, false),
+        "PGSSLMAXPROTOCOLVERSION" | "PGSSLNEGOTIATION" => (false, false),
         "PGREQUIRESSL" => (lacks("sslmode"), false),
         "PGAPPNAME" => (lacks("application_name"), true),
         "PGCONNECT_TIMEOUT" => (lacks("connect_timeout"), true),
-        _ if IGNORED.iter().any(|it| it.0 == name) => (true, true),
         _ => (
             name.starts_with("PGSSL") && lacks(&name[2..].to_ascii_lowercase()),
             false,

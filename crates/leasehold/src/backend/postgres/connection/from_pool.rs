@@ -59,7 +59,6 @@ impl Server {
             database: options.get_database().map(Into::into),
             application_name: options.get_application_name().map(Into::into),
             options: options.get_options().map(Into::into),
-            own_options: None,
             security: Security::new(mode, files),
         }
     }

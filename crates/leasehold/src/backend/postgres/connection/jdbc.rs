@@ -60,7 +60,6 @@ pub(super) fn servers(url: &mut Url<'_>) -> Result<Vec<Server>, Failure> {
         database: database.clone(),
         application_name: application_name.clone(),
         options: options.clone(),
-        own_options: None,
         security: security.clone(),
     };
     Ok(url.hosts(5432)?.into_iter().map(server).collect())

@@ -32,17 +32,6 @@ const UNSUPPORTED: [(&str, &str, &str); 6] = [
     ("PGSSLSNI", "sslsni", "1"),
 ];
 
-/// The same for settings without which a connection is no less secure.
-pub(super) const IGNORED: [(&str, &str, &str); 3] = [
-    ("PGMINPROTOCOLVERSION", "min_protocol_version", "3.0"),
-    (
-        "PGSSLMAXPROTOCOLVERSION",
-        "ssl_max_protocol_version",
-        "tlsv1.3",
-    ),
-    ("PGSSLNEGOTIATION", "sslnegotiation", "postgres"),
-];
-
 const UNUSED_CA: &str = "the CA file is not used in this SSL mode";
 
 /// How connections are secured.
@@ -148,21 +137,13 @@ impl Security {
 
 fn refuse_unsupported(url: &Url<'_>) -> Result<(), Failure> {
     files::check_variables("PGPASSFILE PGSSLCERT PGSSLKEY PGSSLROOTCERT")?;
-    let asks_for_more = |(name, option, harmless): (&str, &str, &str)| {
+    for (name, option, harmless) in UNSUPPORTED {
         let is_overridden = address::options(url.parts.query).any(|it| it.0 == option);
-        Ok::<_, Failure>(!is_overridden && keyword(name)?.is_some_and(|it| !is_in(harmless, &it)))
-    };
-    for setting @ (name, ..) in UNSUPPORTED {
-        if asks_for_more(setting)? {
+        if !is_overridden && keyword(name)?.is_some_and(|it| !is_in(harmless, &it)) {
             let failure = Failure::invalid(format!("this value of {name} is not supported"));
             return Err(failure.with_hint(
                 "unset it for this process, and authenticate the server with sslmode=verify-full",
             ));
-        }
-    }
-    for setting @ (name, ..) in IGNORED {
-        if asks_for_more(setting).unwrap_or(true) {
-            warnings::advise(format!("{name} is not supported, and is ignored"));
         }
     }
     Ok(())

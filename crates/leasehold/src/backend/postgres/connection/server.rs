@@ -32,8 +32,6 @@ pub(crate) struct Server {
     pub(crate) database: Option<String>,
     pub(super) application_name: Option<String>,
     pub(crate) options: Option<String>,
-    /// The URL's `options`, if those of `PGOPTIONS` come before them.
-    pub(crate) own_options: Option<String>,
     pub(crate) security: Security,
 }
 
@@ -54,9 +52,7 @@ impl Server {
             .pop()
             .map(form_decoded);
         let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
-        let own = options.map(|it| form_decoded(&it.join(" "))).transpose()?;
-        let inherited = unless_given(None, "PGOPTIONS")?;
-        let options = Vec::from_iter(inherited.iter().chain(&own).cloned()).join(" ");
+        let options = options.map(|it| form_decoded(&it.join(" ")));
         let endpoints = Endpoint::from_url(url)?;
         let has_hosts = (endpoints.iter()).all(|it| it.host.is_some() || it.address.is_some());
         if !has_hosts && environment::keyword("PGSERVICE")?.is_some() {
@@ -73,8 +69,7 @@ impl Server {
             files: Retained::default(),
             database: unless_given(database, "PGDATABASE")?,
             application_name: or_ignored(unless_given(name.transpose()?, "PGAPPNAME")),
-            options: given(Some(options)),
-            own_options: inherited.and(own),
+            options: unless_given(options.transpose()?, "PGOPTIONS")?,
             security,
         };
         let count = endpoints.len();

@@ -227,10 +227,8 @@ async fn dial_tls(
 ) -> Result<io::Result<Box<dyn Stream>>, Failure> {
     use crate::backend::common::{
         graceful::Graceful,
-        tls::{Alerting, handshake, provider},
+        tls::{Alerting, handshake},
     };
-    // Released programs rely on this for their own TLS connections, such as those of `fence-redis`.
-    provider::restore_default();
     let settings = config.tls.client_config().await?;
     let stream = async { handshake(settings, host, dial_tcp(config, host, port).await?).await };
     Ok(stream

@@ -1,21 +1,20 @@
-//! Opens sessions through the relay, or directly if the process may not listen.
+//! Opens sessions through the relay.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast;
 use zookeeper_client::{Client, Connector, Error};
 
-use super::{relay::Relay, spawn, timeout::SessionTimeout, window};
+use super::{relay::Relay, spawn, timeout::SessionTimeout};
 use crate::backend::{
     Failure,
-    common::warnings,
     zookeeper::{Config, failure::from_error},
 };
 
 /// Tells of each failure to connect that a retry would not cure.
 pub(super) type Refusals = broadcast::Sender<Failure>;
 
-/// How long the list of servers is made by repeating it. The library doubles its backoff after each round
+/// How often the relay's address is repeated in the list of servers. The library doubles its backoff after each round
 /// through its list, without limit: after an outage of 20 s it would take up to 20 s more to be
 /// back. In a longer list the rounds are fewer, and the attempts within one close together.
 const ROUND: usize = 24;
@@ -23,9 +22,7 @@ const ROUND: usize = 24;
 /// The way to some servers.
 #[derive(Debug)]
 pub(super) struct Dialer {
-    /// What the client library connects to.
-    addresses: String,
-    relay: Option<Arc<Relay>>,
+    relay: Arc<Relay>,
     refusals: Refusals,
     /// Of the first session that it opens. Later ones are short-lived probes.
     pub(super) timeout: Arc<SessionTimeout>,
@@ -35,72 +32,27 @@ impl Dialer {
     /// `servers` is a list of `host:port`.
     pub(super) fn new(config: &Config, servers: &str, refusals: Refusals) -> Result<Self, Failure> {
         let timeout = Arc::new(SessionTimeout::new(config.clock.clone()));
-        let relay = Relay::start(config, servers, refusals.clone(), Arc::clone(&timeout));
-        let (addresses, relay) = match relay {
-            Ok(relay) => (relay.address.to_string(), Some(Arc::new(relay))),
-            Err(failure) if config.tls => return Err(failure),
-            Err(failure) => {
-                warnings::advise(format!(
-                    "connecting to ZooKeeper directly, which detects a dead connection later: \
-                     {failure}"
-                ));
-                (servers.into(), None)
-            }
-        };
+        let relay = Relay::start(config, servers, refusals.clone(), Arc::clone(&timeout))?;
         Ok(Self {
-            addresses,
-            relay,
+            relay: Arc::new(relay),
             refusals,
             timeout,
         })
     }
 
-    /// Learns the timeout and the sync window after a reconnect from extra sessions, unless the relay
-    /// has done that before it. The client library reports only the first timeout.
-    pub(super) async fn recheck(&self) -> Result<(), Failure> {
-        if self.relay.is_none() {
-            let connector = self.connector().with_session_timeout(self.timeout.get());
-            let granted = self.connect(connector).await?.session_timeout();
-            self.timeout.applied(granted);
-            if self.timeout.window.is_estimated() {
-                self.timeout.window.set(self.estimate_window().await?);
-            }
-        }
-        Ok(())
-    }
-
     /// Uses a connection beside that of the session.
     pub(super) async fn estimate_window(&self) -> Result<Duration, Failure> {
-        if let Some(relay) = &self.relay {
-            return relay.estimate_window().await;
-        }
-        let connect = |timeout: Duration| async move {
-            let connector = self.connector().with_session_timeout(timeout);
-            // The longest that the client library allows for a response.
-            let connector = connector.with_connection_timeout(timeout * 3 / 5);
-            Ok::<_, Failure>(self.connect(connector).await?.session_timeout())
-        };
-        let negotiate = |timeout| async move {
-            match connect(timeout).await {
-                Ok(granted) => Ok(granted),
-                Err(_) => connect(timeout).await,
-            }
-        };
-        Box::pin(window::estimate(negotiate)).await
+        self.relay.estimate_window().await
     }
 
     /// The settings of a session, to be completed and passed to this dialer.
     pub(super) fn connector(&self) -> Connector {
-        match &self.relay {
-            Some(relay) => relay.admit(Client::connector()),
-            None => Client::connector(),
-        }
+        self.relay.admit(Client::connector())
     }
 
     /// Retries until the session's timeout.
     pub(super) async fn connect(&self, connector: Connector) -> Result<Client, Failure> {
-        let count = self.addresses.split(',').count();
-        self.open(connector, ROUND.div_ceil(count)).await
+        self.open(connector, ROUND).await
     }
 
     /// Makes one attempt.
@@ -109,12 +61,12 @@ impl Dialer {
     }
 
     async fn open(&self, connector: Connector, round: usize) -> Result<Client, Failure> {
-        let addresses = vec![&*self.addresses; round].join(",");
+        let addresses = vec![self.relay.address.to_string(); round].join(",");
         let mut refusals = self.refusals.subscribe();
         tokio::select! { biased;
             Ok(refusal) = refusals.recv() => Err(refusal),
             // The relay keeps its port for as long as the library may connect to it.
-            client = spawn::connect(connector, &addresses, self.relay.clone()) => {
+            client = spawn::connect(connector, &addresses, Arc::clone(&self.relay)) => {
                 client.map_err(refused)
             }
         }

@@ -64,7 +64,10 @@ impl Relay {
         refusals: Refusals,
         session_timeout: Arc<SessionTimeout>,
     ) -> Result<Self, Failure> {
-        let failed = |error| Failure::unavailable(format!("cannot listen on 127.0.0.1: {error}"));
+        let failed = |error| {
+            Failure::unavailable(format!("cannot listen on 127.0.0.1: {error}"))
+                .with_hint("let this process listen and connect on the loopback interface")
+        };
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
