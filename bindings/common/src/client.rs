@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::{
     call::{Call, Output},
-    environment::{Environment, scheme},
+    environment::Environment,
     events::{self, Sink, Source},
     failure::{Failure, Result},
     feed::Feed,
@@ -49,7 +49,7 @@ impl Client {
             language,
             builder,
             url: url.into(),
-            scheme: scheme(url),
+            scheme: leasehold::backend::store_of(url),
             has_password,
             callbacks,
             connection: Mutex::new(ProcessLocal::EMPTY),

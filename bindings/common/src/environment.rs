@@ -5,6 +5,8 @@ use std::{
     env,
 };
 
+use leasehold::backend::store_of;
+
 use crate::failure::{Failure, Result};
 
 #[cfg(feature = "bucket")]
@@ -69,7 +71,7 @@ impl<'a> Environment<'a> {
     /// Whether a changed variable matters. Logs one that is read, but safe to ignore.
     #[cfg_attr(not(feature = "postgres"), allow(unused_variables))]
     fn is_read(&self, name: &str, url: &str, has_password: bool) -> bool {
-        match &*scheme(url) {
+        match &*store_of(url) {
             "file" => {
                 let path = url.split_once(':').unwrap_or_default().1;
                 let has_state_home = self.get("XDG_STATE_HOME").is_some_and(|it| !it.is_empty());
@@ -103,11 +105,4 @@ impl<'a> Environment<'a> {
             _ => false,
         }
     }
-}
-
-/// The first word of a URL other than `jdbc`, in lower case.
-pub(crate) fn scheme(url: &str) -> String {
-    let mut words = url.split(|it: char| !it.is_ascii_alphanumeric());
-    let first = words.find(|it| !it.is_empty() && !it.eq_ignore_ascii_case("jdbc"));
-    first.unwrap_or_default().to_ascii_lowercase()
 }

@@ -276,12 +276,6 @@ pub(crate) fn address(url: &str) -> String {
     }
 }
 
-/// The kind of store in `url`, without variants such as `+tls`.
-pub(crate) fn scheme(url: &str) -> String {
-    let scheme = url.trim().split([':', '+', '-']).next();
-    scheme.unwrap_or_default().to_ascii_lowercase()
-}
-
 /// Refuses a store that this program cannot use.
 pub(crate) fn check_url(url: &str) -> Result<(), Problem> {
     let shown = without_password(url);

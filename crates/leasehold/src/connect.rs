@@ -16,12 +16,12 @@ use crate::{
     backend::{
         self, ErasedBackend, Failure,
         common::{
-            address::{Parts, trimmed},
+            address::Parts,
             files,
             password::Password,
             setters::TIMEOUT,
             tls,
-            url::{Url, unencoded},
+            url::{Url, split, unencoded},
             warnings,
         },
         memory::Memory,
@@ -79,7 +79,7 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn ErasedBackend>>> + 
 
 /// Validates `url` and the prefix. Needs no runtime and does not contact the store.
 pub(crate) fn check(url: &str, options: &Options) -> Result<()> {
-    prepare(url, options).map(drop)
+    prepare(&split(url)?, options).map(drop)
 }
 
 /// The connect timeout in effect for a valid `url`, if the client's is `own`.
@@ -90,19 +90,20 @@ pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
 
 /// Opens the store that `url` names.
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let connecting = prepare(url, &options)?;
-    let acknowledged = warnings::Acknowledged::from_url(&mut Url::new(Parts::of(url)))?;
-    for warning in warnings::of(url)
+    let url = split(url)?;
+    let connecting = prepare(&url, &options)?;
+    let acknowledged = warnings::Acknowledged::from_url(&mut Url::new(url.clone()))?;
+    for warning in warnings::of(url.url)
         .iter()
         .filter(|it| !acknowledged.covers(it))
     {
         // For libpq, a URL without a host is the usual way to reach the local server.
-        match Parts::of(url).scheme.starts_with("postgres") {
+        match url.scheme.starts_with("postgres") {
             true => warnings::advise(warning.to_string()),
             false => warnings::log_once(warning.to_string()),
         }
     }
-    connecting.await.map_err(|error| explained(error, url))
+    connecting.await.map_err(|error| explained(error, &url))
 }
 
 /// The `Config` of a store for a URL, with the options applied.
@@ -124,10 +125,9 @@ macro_rules! config {
     }};
 }
 
-fn prepare(url: &str, options: &Options) -> Result<Connecting> {
-    backend::common::url::check_length(url)?;
-    let scheme = Parts::of(url).scheme;
-    if !matches!(&*scheme, "file" | "memory" | "redis") {
+fn prepare(parts: &Parts<'_>, options: &Options) -> Result<Connecting> {
+    let Parts { url, scheme, .. } = parts;
+    if !matches!(&**scheme, "file" | "memory" | "redis") {
         files::check_variables("SSL_CERT_FILE")?;
     }
     macro_rules! store {
@@ -141,15 +141,13 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
             #[cfg(feature = $feature)]
             return Ok(erased($connect));
             #[cfg(not(feature = $feature))]
-            return Err(feature_off(&scheme, $feature));
+            return Err(feature_off(scheme, $feature));
         }};
     }
     // A little earlier than the driver times out: these stores can name the cause.
     let early = options.call_timeout - (options.call_timeout / 10).min(Duration::from_millis(100));
-    match scheme.split(['+', '-']).next().unwrap_or("") {
-        "memory" if trimmed(url).eq_ignore_ascii_case("memory:") => {
-            Ok(erased(async { Ok(Memory::new()) }))
-        }
+    match parts.store() {
+        "memory" if url.eq_ignore_ascii_case("memory:") => Ok(erased(async { Ok(Memory::new()) })),
         "s3" | "gs" | "az" => store!("bucket", bucket::Bucket),
         "mysql" | "mariadb" => store!("mysql-store", mysql::Mysql),
         "postgres" | "postgresql" => store!("postgres-store", postgres::Postgres),
@@ -181,7 +179,7 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
         "redlock" | "redlocks" => store!("redlock", {
             on_nodes(url, options, backend::redlock::Redlock::connect)?
         }),
-        _ => Err(unknown(trimmed(url), &scheme)),
+        _ => Err(unknown(url, scheme)),
     }
 }
 
@@ -193,11 +191,12 @@ fn erased<B: backend::Backend>(
 
 /// Declares that the nodes that `url` names have just been started for the first time.
 pub(crate) async fn first_start(url: &str, options: Options) -> Result<()> {
-    if !Parts::of(url).scheme.starts_with("redlock") {
+    let parts = split(url)?;
+    if !parts.scheme.starts_with("redlock") {
         let message = "only the nodes of a redlock: URL need a first start";
         return Err(Error::new(ErrorKind::Invalid, message).with_hint("this store is ready to use"));
     }
-    check(url, &options)?;
+    drop(prepare(&parts, &options)?);
     #[cfg(feature = "redlock")]
     on_nodes(url, &options, backend::redlock::Redlock::first_start)?.await?;
     Ok(())
@@ -232,14 +231,13 @@ fn on_nodes<F: Future + Send>(
 }
 
 /// The error of a first connection, with the hints that all stores share.
-fn explained(error: Error, url: &str) -> Error {
-    let (parts, message) = (Parts::of(url), error.to_string());
+fn explained(error: Error, parts: &Parts<'_>) -> Error {
     if !parts.head.is_empty() && parts.is_ambiguous() {
         // The store's own message may repeat a piece of the password as a host or a name.
         let cause = unencoded();
         let error = Error::new(error.kind(), format!("cannot connect, and {cause}"));
         error.with_hint(cause.hint().unwrap_or_default())
-    } else if let (None, Some(refusal)) = (error.hint(), tls::refusal_in(&message)) {
+    } else if let (None, Some(refusal)) = (error.hint(), tls::refusal_in(&error.to_string())) {
         error.with_hint(refusal.hint().unwrap_or_default())
     } else {
         error

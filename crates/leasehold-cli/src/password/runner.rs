@@ -36,13 +36,15 @@ use tokio::{
     sync::broadcast,
 };
 
-use super::LONGEST;
 use crate::{
     child::{ProcessTree, pid_of, reaper},
     exit::{Exit, Problem},
     os,
     time::CLOCK,
 };
+
+/// The longest password, in bytes.
+const LONGEST: u64 = 64 * 1024;
 
 /// The first argument that makes this program the helper.
 pub(crate) const ARGUMENT: &str = "__password";

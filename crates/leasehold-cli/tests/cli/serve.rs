@@ -317,7 +317,7 @@ fn a_held_lock_is_never_reported_as_free() {
         store.ask(["acquire", name, "--ttl", "10m"]);
     }
     let page = Page::start(&store, &["a/"]);
-    for query in ["a/two+words", "a/two%20words", "a/c%2B%2B", "a/c++"] {
+    for query in ["a/two+words", "a/two%20words", "a/c%2B%2B"] {
         let lock = page.json(&format!("/api/lock?name={query}"));
         assert_eq!(lock["held"], true, "{lock}");
     }

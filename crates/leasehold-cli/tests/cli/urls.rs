@@ -110,10 +110,14 @@ fn a_password_file_may_come_from_any_editor() {
     let store = Store::at(&format!("{}?password=old", server.url()));
     let file = store.path().join("password");
     for (text, code, words) in [
-        ("\u{feff}pw\r\n", 0, ""),
-        ("pw\r", 0, ""),
-        ("pw \n", 2, "white space"),
-        (&"x".repeat(70_000), 2, "64 KiB"),
+        ("\u{feff}pw\r\n".as_bytes(), 0, ""),
+        (b"\xff\xfep\0w\0\r\0\n\0", 0, ""),
+        (b"\xfe\xff\0p\0w", 0, ""),
+        (b"pw\r", 0, ""),
+        (b"pw\n# caf\xe9", 0, ""),
+        (b"caf\xe9", 2, "not UTF-8"),
+        (b"pw \n", 2, "white space"),
+        (&vec![b'x'; 70_000], 2, "64 KiB"),
     ] {
         fs::write(&file, text).unwrap();
         let said = finish(store.command(["list", "--password-file"]).arg(&file));

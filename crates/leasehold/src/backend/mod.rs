@@ -29,12 +29,15 @@ pub use self::{
     listing::{Cursor, ScanStep},
     replies::Replies,
 };
-#[doc(hidden)]
-pub use self::{common::activity::Activity, hand_off::HandOff};
 pub(crate) use self::{
     common::address::with_password,
     erased::{ErasedBackend, Reply},
     token_base::TokenBase,
+};
+#[doc(hidden)]
+pub use self::{
+    common::{activity::Activity, address::store_of, files::read_secret},
+    hand_off::HandOff,
 };
 use crate::clock::Clock;
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, Ttl};
+use leasehold::{Client, Ttl, backend::store_of};
 use nix::unistd::{User, geteuid};
 
 use super::file::Crontab;
@@ -88,8 +88,7 @@ impl Settings {
             settings.lacks_password = needs_password(&url)?
                 && global.password_file.is_none()
                 && global.password_command.is_none();
-            if let store @ ("redlock" | "redlocks" | "zookeeper" | "zookeepers") =
-                &*store::scheme(&url)
+            if let store @ ("redlock" | "redlocks" | "zookeeper" | "zookeepers") = &*store_of(&url)
             {
                 let message = format!("a {store}: store does not support scheduled jobs");
                 return Err(Problem::usage(message)
@@ -138,7 +137,7 @@ impl Settings {
 
     /// The TTL that the store gives a lock by default.
     pub(super) fn default_ttl(&self) -> Duration {
-        match &*store::scheme(&self.get(env::URL).unwrap_or_default()) {
+        match &*store_of(&self.get(env::URL).unwrap_or_default()) {
             "s3" | "gs" | "az" => BUCKET_TTL,
             _ => Ttl::DEFAULT.get(),
         }

@@ -5,8 +5,11 @@ use std::net::IpAddr;
 use axum::http::{
     HeaderMap,
     header::{AUTHORIZATION, HOST},
+    uri::Authority,
 };
+use base64::{Engine, prelude::BASE64_STANDARD};
 use percent_encoding::percent_decode;
+use subtle::ConstantTimeEq;
 
 /// Carries the secret, plain or percent-encoded, when a proxy uses `Authorization` itself.
 const SECRET: &str = "x-leasehold-secret";
@@ -29,12 +32,8 @@ impl Access {
         if self.has_secret() {
             return self.knows(headers, true);
         }
-        let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let host = host.unwrap_or_default();
-        let name = host.rsplit_once(':').map_or(host, |(name, port)| {
-            let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
-            if is_port { name } else { host }
-        });
+        let host = (headers.get(HOST)).and_then(|it| Authority::try_from(it.as_bytes()).ok());
+        let name = host.as_ref().map_or("", Authority::host);
         let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
         name == "localhost" || address.is_ok_and(|it| it.is_loopback())
     }
@@ -55,7 +54,8 @@ impl Access {
         };
         let header = |name: &str| headers.get(name).map(|value| value.as_bytes());
         let scheme = |name: &[u8]| header(AUTHORIZATION.as_str())?.strip_prefix(name);
-        let basic = scheme(b"Basic ").filter(|_| as_password).and_then(decoded);
+        let basic = scheme(b"Basic ").filter(|_| as_password);
+        let basic = basic.and_then(|it| BASE64_STANDARD.decode(it).ok());
         // The user name does not matter.
         let password = basic
             .as_ref()
@@ -70,38 +70,8 @@ impl Access {
         shown
             .into_iter()
             .flatten()
-            .any(|it| is_same(it, secret.as_bytes()))
+            .any(|it| it.ct_eq(secret.as_bytes()).into())
     }
-}
-
-/// Takes as long whatever differs, so that nobody finds the secret byte by byte.
-fn is_same(shown: &[u8], secret: &[u8]) -> bool {
-    let pairs = shown.iter().zip(secret);
-    let differing = pairs.fold(0, |sum, (a, b)| sum | (a ^ b));
-    shown.len() == secret.len() && std::hint::black_box(differing) == 0
-}
-
-/// The bytes that `text` stands for in base 64.
-fn decoded(text: &[u8]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let (mut bits, mut count) = (0_u32, 0);
-    for &byte in text.iter().take_while(|&&byte| byte != b'=') {
-        let digit = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(digit);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count & 0xff) as u8);
-        }
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

@@ -181,12 +181,6 @@ impl Board {
         self.known().history.mark_forced(name, owner);
     }
 
-    /// Whether `name` has a holder, a waiter or a history.
-    pub(super) fn has(&self, name: &str) -> bool {
-        let known = self.known();
-        known.locks.contains_key(name) || !known.history.of(name).is_empty()
-    }
-
     /// For Prometheus.
     pub(super) fn metrics(&self) -> String {
         let known = self.known();

@@ -2,7 +2,6 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use axum::Router;
 use tokio::net::TcpListener;
 
 use self::{access::Access, board::Board, site::Site};
@@ -70,7 +69,7 @@ async fn serve(
         access: Access::new(secret),
         reporter: reporter.clone(),
     });
-    let pages = Router::new().fallback(site::answer).with_state(site);
+    let pages = site::router(site);
     reporter.say(
         Level::Note,
         format!("http://{address} shows the locks in {store}"),

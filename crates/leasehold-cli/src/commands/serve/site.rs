@@ -1,15 +1,20 @@
 //! What is answered to each request.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    future::ready,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use axum::{
+    Router,
     body::{Body, to_bytes},
-    extract::{Request, State},
-    http::{HeaderMap, HeaderValue, Method, StatusCode, header},
+    extract::{RawQuery, Request, State},
+    http::{HeaderMap, HeaderValue, StatusCode, header},
+    middleware::{Next, from_fn_with_state, map_response},
     response::{IntoResponse, Response},
+    routing::{any, get, post},
 };
 use leasehold::Client;
-use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::{access::Access, board::Board, stream};
@@ -27,6 +32,9 @@ const JOBS_SCRIPT: &str = include_str!("page/jobs.js");
 const POLICY: &str = "default-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'";
 
+/// The content type of Prometheus's text format.
+const METRICS: &str = "text/plain; version=0.0.4";
+
 const LARGEST_REQUEST: usize = 16 * 1024;
 
 /// What every answer is made from.
@@ -40,9 +48,51 @@ pub(super) struct Site {
     pub(super) reporter: Reporter,
 }
 
-/// Answers a request.
-pub(super) async fn answer(State(site): State<Arc<Site>>, request: Request) -> Response {
-    let mut response = site.respond(request).await;
+type Shared = State<Arc<Site>>;
+
+/// Every path of `site`.
+pub(super) fn router(site: Arc<Site>) -> Router {
+    let file = |kind, content: &'static str| get(move || ready(text(kind, content)));
+    let view = |of: fn(&Arc<Board>) -> Response| get(move |site: Shared| ready(of(&site.board)));
+    let lock = async |site: Shared, RawQuery(query)| site.lock(&query.unwrap_or_default());
+    let end = async |site: Shared, request: Request| site.end(request).await;
+    Router::new()
+        .route("/", file("text/html", PAGE))
+        .route("/page.css", file("text/css", STYLE))
+        .route("/page.js", file("text/javascript", SCRIPT))
+        .route("/jobs.js", file("text/javascript", JOBS_SCRIPT))
+        .route("/metrics", view(|it| text(METRICS, it.metrics())))
+        .route("/api/events", view(|it| stream::respond(Arc::clone(it))))
+        .route("/api/jobs", view(|it| object(StatusCode::OK, &it.jobs())))
+        .route("/api/locks", view(|it| object(StatusCode::OK, &it.locks())))
+        .route("/api/lock", get(lock))
+        .route("/api/end", post(end))
+        .fallback((StatusCode::NOT_FOUND, "not found\n"))
+        // A layer applies only to the routes above it.
+        .layer(from_fn_with_state(Arc::clone(&site), admit))
+        .route("/healthz", any(health))
+        .layer(map_response(with_policies))
+        .with_state(site)
+}
+
+async fn admit(site: Shared, request: Request, next: Next) -> Response {
+    match site.access.may_see(request.headers()) {
+        true => next.run(request).await,
+        false => site.refuse(request.headers()),
+    }
+}
+
+async fn health(site: Shared, headers: HeaderMap) -> Response {
+    let reason = match site.board.trouble() {
+        None => return "ok\n".into_response(),
+        Some(reason) if site.access.may_see(&headers) => reason,
+        // Who may not see the locks is not told where they are either.
+        Some(_) => "the store is unavailable".into(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+}
+
+async fn with_policies(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),
@@ -56,61 +106,12 @@ pub(super) async fn answer(State(site): State<Arc<Site>>, request: Request) -> R
 }
 
 impl Site {
-    async fn respond(&self, request: Request) -> Response {
-        let board = &self.board;
-        let path = request.uri().path().to_owned();
-        let may_see = self.access.may_see(request.headers());
-        if path == "/healthz" {
-            return match board.trouble() {
-                None => "ok\n".into_response(),
-                Some(reason) => {
-                    // Who may not see the locks is not told where they are either.
-                    let reason = if may_see {
-                        reason
-                    } else {
-                        "the store is unavailable".into()
-                    };
-                    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
-                }
-            };
-        }
-        if !may_see {
-            return self.refuse(request.headers());
-        }
-        if path == "/api/end" {
-            return match *request.method() {
-                Method::POST => self.end(request).await,
-                _ => (StatusCode::METHOD_NOT_ALLOWED, "use POST\n").into_response(),
-            };
-        }
-        if *request.method() != Method::GET {
-            return (StatusCode::METHOD_NOT_ALLOWED, "use GET\n").into_response();
-        }
-        match &*path {
-            "/" => text("text/html", PAGE),
-            "/page.css" => text("text/css", STYLE),
-            "/page.js" => text("text/javascript", SCRIPT),
-            "/jobs.js" => text("text/javascript", JOBS_SCRIPT),
-            "/api/jobs" => object(StatusCode::OK, &board.jobs()),
-            "/metrics" => text("text/plain; version=0.0.4", board.metrics()),
-            "/api/events" => stream::respond(Arc::clone(board)),
-            "/api/locks" => object(StatusCode::OK, &board.locks()),
-            "/api/lock" => self.lock(request.uri().query().unwrap_or_default()),
-            _ => (StatusCode::NOT_FOUND, "not found\n").into_response(),
-        }
-    }
-
     /// The lock that `query` names.
     fn lock(&self, query: &str) -> Response {
-        let value = query.split('&').find_map(|it| it.strip_prefix("name="));
-        let value = value.unwrap_or_default();
-        let decode = |text: &str| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
-        let Some(name) = decode(&value.replace('+', " ")).filter(|it| !it.is_empty()) else {
+        let mut pairs = form_urlencoded::parse(query.as_bytes());
+        let Some((_, name)) = pairs.find(|(key, value)| key == "name" && !value.is_empty()) else {
             return wrong("the name is missing: /api/lock?name=NAME");
         };
-        // `+` is a space, but a name such as `c++` is found unencoded too.
-        let literal = decode(value).filter(|it| self.board.has(it) && !self.board.has(&name));
-        let name = literal.unwrap_or(name);
         if !name.starts_with(&self.prefix) {
             let reason = format!("only names that start with {:?} are served", self.prefix);
             return object(StatusCode::NOT_FOUND, &json!({ "error": reason }));

@@ -67,6 +67,12 @@ pub fn without_password(url: &str) -> String {
     shown
 }
 
+/// The store that `url` names: its scheme in lower case, without variants such as `-cluster`.
+#[must_use]
+pub fn store_of(url: &str) -> String {
+    Parts::of(url).store().into()
+}
+
 /// `url` with this password in place of any other; `None` if its store takes none.
 pub(crate) fn with_password(url: &str, password: &str) -> Option<String> {
     let parts = Some(Parts::of(url)).filter(|it| !it.head.is_empty() && it.scheme != "file")?;
@@ -94,6 +100,8 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 /// The parts of a URL, still percent-encoded. Any string can be split.
 #[derive(Clone)]
 pub(crate) struct Parts<'a> {
+    /// The whole URL, [`trimmed`].
+    pub(crate) url: &'a str,
     /// In lower case, without `jdbc:` or a driver such as `+psycopg2`. Empty if there is none.
     pub(crate) scheme: String,
     /// The scheme as written with its `://`, or nothing.
@@ -133,10 +141,16 @@ impl<'a> Parts<'a> {
         Self {
             nodes: nodes.map(Node::of).collect(),
             head: &url[..url.len() - rest.len()],
+            url,
             scheme,
             rest,
             query,
         }
+    }
+
+    /// As [`store_of`].
+    pub(crate) fn store(&self) -> &str {
+        self.scheme.split(['+', '-']).next().unwrap_or_default()
     }
 
     /// Whether its options are those of a JDBC driver.
@@ -291,6 +305,20 @@ mod tests {
             ),
         ] {
             assert_eq!(without_password(url), shown);
+        }
+    }
+
+    #[test]
+    fn the_store_is_the_scheme_without_its_variant() {
+        for (url, store) in [
+            ("file:", "file"),
+            ("\u{feff}'Redlock://a,b'\r", "redlock"),
+            ("rediss-cluster://h", "rediss"),
+            ("postgresql+psycopg2://h", "postgresql"),
+            ("jdbc:mysql://h", "mysql"),
+            ("/locks.db", ""),
+        ] {
+            assert_eq!(store_of(url), store);
         }
     }
 

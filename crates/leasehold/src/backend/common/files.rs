@@ -16,9 +16,6 @@ use crate::backend::Failure;
 /// About twenty times the size of a system's CA bundle.
 const LIMIT: u64 = 4 << 20;
 
-/// Some editors start a file with it.
-pub(crate) const BOM: &[u8] = "\u{feff}".as_bytes();
-
 /// Reads files that a client needs to log in again. It remembers the content of a pipe, which can
 /// be read only once, and of a file that is later deleted or emptied. Clones share what they read.
 #[derive(Clone, Default)]
@@ -59,19 +56,36 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     bounded(path).map_err(|error| refused(path, &error))
 }
 
-/// The password or token in the first line of a file. No error repeats the content.
-pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
+/// The text in a file, without a byte-order mark. It is UTF-8, unless that mark says UTF-16, as
+/// Windows PowerShell's does. What is invalid becomes U+FFFD.
+pub(crate) fn text(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = bytes.as_chunks().0.iter().copied().map(unit);
+        String::from_utf16_lossy(&Vec::from_iter(units))
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
+    }
+}
+
+/// The password or token in the first line of a file.
+///
+/// # Errors
+///
+/// The file cannot be read, or that line is empty, too long or no text. No error repeats the content.
+pub fn read_secret(path: &Path) -> Result<String, Failure> {
     first_line(path, &read(path)?)
 }
 
-fn first_line(path: &Path, text: &[u8]) -> Result<String, Failure> {
-    let text = text.strip_prefix(BOM).unwrap_or(text);
-    let line = text.split(|byte| b"\r\n".contains(byte)).next();
-    let problem = match str::from_utf8(line.unwrap_or_default()) {
-        Ok("") => "is empty",
-        Ok(line) if line.len() > 64 << 10 => "exceeds 64 KiB",
-        Ok(line) => return Ok(line.into()),
-        Err(_) => "is not UTF-8",
+fn first_line(path: &Path, bytes: &[u8]) -> Result<String, Failure> {
+    let text = text(bytes);
+    let problem = match text.split(['\r', '\n']).next().unwrap_or_default() {
+        "" => "is empty",
+        line if line.len() > 64 << 10 => "exceeds 64 KiB",
+        line if line.contains(char::REPLACEMENT_CHARACTER) => "is not UTF-8",
+        line => return Ok(line.into()),
     };
     Err(
         Failure::invalid(format!("the first line of {path:?} {problem}"))

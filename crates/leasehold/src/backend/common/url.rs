@@ -38,8 +38,7 @@ impl<'a> Url<'a> {
         schemes: &str,
         build: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        check_length(text)?;
-        let parts = Parts::of(text);
+        let parts = split(text)?;
         if parts.head.is_empty() || !is_in(schemes, &parts.scheme) {
             let hint = format!("start it with {}://", schemes.replace(' ', "://, "));
             return Err(Failure::invalid("the URL has no scheme of this store").with_hint(hint));
@@ -192,6 +191,11 @@ impl<'a> Url<'a> {
         };
         Failure::invalid(format!("unsupported URL option {name}")).with_hint(hint)
     }
+}
+
+/// The parts of a URL that is not oversized.
+pub(crate) fn split(url: &str) -> Result<Parts<'_>, Failure> {
+    check_length(url).map(|()| Parts::of(url))
 }
 
 /// Refuses an oversized URL, before anything else looks at it.

@@ -9,6 +9,8 @@ use yaml_rust2::{
     scanner::TScalarStyle,
 };
 
+use crate::backend::common::files;
+
 #[derive(Default)]
 struct Loader {
     /// Finished nodes whose collection is still open.
@@ -20,17 +22,8 @@ struct Loader {
 
 /// The first document. Numbers stay text: they occur only as names and arguments.
 pub(super) fn parse(bytes: &[u8]) -> Result<Value, ScanError> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks().0.iter().copied().map(unit);
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
     let mut loader = Loader::default();
-    Parser::new_from_str(text.trim_start_matches('\u{feff}')).load(&mut loader, false)?;
+    Parser::new_from_str(&files::text(bytes)).load(&mut loader, false)?;
     Ok(loader.nodes.pop().unwrap_or_default())
 }
 

@@ -121,8 +121,7 @@ impl KeySource {
 fn assign_lone_file(mut ssl: ssl::Options) -> ssl::Options {
     // A pipe can be read only once.
     let has = |path: &Path, label: &str| {
-        path.is_file()
-            && files::read(path).is_ok_and(|it| String::from_utf8_lossy(&it).contains(label))
+        path.is_file() && files::read(path).is_ok_and(|it| files::text(&it).contains(label))
     };
     if ssl.is_ca_guessed {
         ssl.cert = ssl.ca.take();

@@ -1,9 +1,7 @@
 //! What is called how: names as nodes, and claims as their children.
 
-use std::fmt::Write as _;
-
 use leasehold_core::{Mode, Owner};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::backend::ordered_queue::unique;
 
@@ -54,17 +52,9 @@ impl Tree {
 /// `.` and `..`, which ZooKeeper does not take. Ordinary names stay as they are, so that other
 /// recipes find them.
 pub(super) fn encode(name: &str) -> String {
-    let dots = name == "." || name == "..";
-    let mut node = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        let plain = byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-        if plain && !dots {
-            node.push(char::from(byte));
-        } else {
-            write!(node, "%{byte:02X}").expect("a string takes any text");
-        }
-    }
-    node
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'.').remove(b'-');
+    let is_dots = name == "." || name == "..";
+    utf8_percent_encode(name, if is_dots { NON_ALPHANUMERIC } else { ENCODED }).to_string()
 }
 
 /// The name of a node, if it is one that `encode` writes.

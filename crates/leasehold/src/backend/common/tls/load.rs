@@ -212,7 +212,7 @@ fn read(
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
     let text = inline(path).map_or_else(|| files::read(path), |it| Ok(it.into()))?;
-    Ok(text.strip_prefix(files::BOM).unwrap_or(&text).to_vec())
+    Ok(files::text(&text).into_bytes())
 }
 
 /// The settings of a `sqlx` pool can hold the PEM text in place of a path.

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{files::BOM, net, text::one_line, warnings},
+        common::{files, net, text::one_line, warnings},
         mysql::{
             endpoint::{Endpoint, KeySource},
             failure::Error,
@@ -180,7 +180,7 @@ pub(super) async fn load_key(source: &KeySource) -> Result<Option<PublicKey>, Fa
 }
 
 fn parse_key(pem: &[u8]) -> Option<PublicKey> {
-    let pem = str::from_utf8(pem.strip_prefix(BOM).unwrap_or(pem)).ok()?;
+    let pem = files::text(pem);
     // The file that MySQL generates ends with a zero byte.
     PublicKey::from_public_key_pem(pem.trim_matches(|it| it <= ' ')).ok()
 }

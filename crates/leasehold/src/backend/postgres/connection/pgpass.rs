@@ -38,12 +38,12 @@ fn read(path: &Path, files: &files::Retained) -> Option<String> {
     {
         warnings::log_once(failure.to_string());
     }
-    Some(String::from_utf8_lossy(&bytes.ok()?).into_owned())
+    Some(files::text(&bytes.ok()?))
 }
 
 /// The password in `host:port:database:user:password`, if the line is for `server`.
 fn password(line: &str, server: &Server) -> Option<String> {
-    let mut rest = line.trim_start_matches('\u{feff}');
+    let mut rest = line;
     let host = server.host.as_str();
     let alias = match server.is_socket() {
         true => "localhost",

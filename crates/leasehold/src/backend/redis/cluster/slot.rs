@@ -49,31 +49,8 @@ pub(in crate::backend::redis) fn tag(slot: u16) -> u32 {
 
 /// CRC-16/XMODEM, which Redis Cluster uses. Source: the Redis Cluster specification, appendix A.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| {
-        let index = usize::from((crc >> 8) ^ u16::from(byte));
-        (crc << 8) ^ CRC_TABLE[index]
-    })
+    crc16::State::<crc16::XMODEM>::calculate(bytes)
 }
-
-const CRC_TABLE: [u16; 256] = {
-    let mut table = [0; 256];
-    let mut index: u16 = 0;
-    while index < 256 {
-        let mut crc = index << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 {
-                crc << 1
-            } else {
-                (crc << 1) ^ 0x1021
-            };
-            bit += 1;
-        }
-        table[index as usize] = crc;
-        index += 1;
-    }
-    table
-};
 
 #[cfg(test)]
 mod tests {
@@ -97,5 +74,10 @@ mod tests {
             longest = longest.max(text.len());
         }
         assert!(longest <= 6, "{longest}");
+        // Tags are part of stored keys.
+        assert_eq!(
+            [0, 1, 12_182, SLOTS - 1].map(tag),
+            [3_560, 22_179, 43_681, 39_296]
+        );
     }
 }
