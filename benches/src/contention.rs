@@ -372,7 +372,7 @@ impl Subject for Impatient {
         let lock = self.0.lock(name).with_wait(Duration::from_millis(750));
         loop {
             match lock.acquire().await {
-                Err(it) if matches!(it.kind(), ErrorKind::Busy | ErrorKind::Unavailable) => {}
+                Err(it) if it.kind().is_busy() || it.kind() == ErrorKind::Unavailable => {}
                 acquired => return Ok(acquired?),
             }
         }

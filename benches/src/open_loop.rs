@@ -118,9 +118,11 @@ async fn offer(clients: &[Client], name: &str, rate: f64, random: &Random) -> Re
 
 /// Returns when the lock was granted, or `None` if the overload has failed the call.
 async fn call(lock: Lock) -> Result<Option<Instant>> {
-    use ErrorKind::{Ambiguous, Busy, Unavailable};
+    use ErrorKind::{Ambiguous, Busy, Contended, Unavailable};
     let guard = match lock.acquire().await {
-        Err(it) if matches!(it.kind(), Busy | Unavailable | Ambiguous) => return Ok(None),
+        Err(it) if matches!(it.kind(), Busy | Contended | Unavailable | Ambiguous) => {
+            return Ok(None);
+        }
         acquired => acquired?,
     };
     let granted = Instant::now();

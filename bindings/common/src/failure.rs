@@ -37,6 +37,7 @@ impl From<Error> for Failure {
             ErrorKind::Ambiguous => "ambiguous",
             ErrorKind::Busy => "busy",
             ErrorKind::Conflict => "conflict",
+            ErrorKind::Contended => "contended",
             ErrorKind::Denied => "denied",
             ErrorKind::Invalid => "invalid",
             ErrorKind::Lost => "lost",

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{ErrorKind, LockRequest, Mode, Renew};
+use leasehold::{LockRequest, Mode, Renew};
 
 use crate::{
     call::{Call, Output},
@@ -157,7 +157,7 @@ impl Lock {
                 };
                 match acquired {
                     Ok(guards) => Ok(Outcome::Granted(Grant::Locks(guards))),
-                    Err(error) if !blocking && error.kind() == ErrorKind::Busy => {
+                    Err(error) if !blocking && error.kind().is_busy() => {
                         Ok(Outcome::Declined("busy"))
                     }
                     Err(error) => Err(error.into()),

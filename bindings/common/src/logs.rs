@@ -34,16 +34,11 @@ const DEBUG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn subscribe() -> Reader {
     static HAS_DEBUG_LOG: OnceLock<bool> = OnceLock::new();
     Reader::new(*HAS_DEBUG_LOG.get_or_init(|| {
-        let has_debug_log = is_on(&env::var("LEASEHOLD_DEBUG").unwrap_or_default());
+        let has_debug_log = env::var_os("LEASEHOLD_DEBUG").is_some_and(|it| it == "1");
         let subscriber = Registry::default().with(Forward { has_debug_log });
         let _ = tracing::subscriber::set_global_default(subscriber);
         has_debug_log
     }))
-}
-
-fn is_on(value: &str) -> bool {
-    let value = value.trim().to_ascii_lowercase();
-    !matches!(&*value, "" | "0" | "false" | "no" | "off")
 }
 
 /// Waits until the warnings and skipped jobs so far are logged, unless there is a backlog.

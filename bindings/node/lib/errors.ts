@@ -8,6 +8,7 @@ export class LeaseholdError extends Error {
     | 'busy'
     | 'closed'
     | 'conflict'
+    | 'contended'
     | 'denied'
     | 'internal'
     | 'invalid'
@@ -23,7 +24,7 @@ export class LeaseholdError extends Error {
   readonly retryable: boolean = false
 }
 
-/** The lock was still held when the wait timed out. */
+/** The wait timed out while others held the lock, or with the code `contended` competed for it. */
 export class Busy extends LeaseholdError {
   override name = 'Busy'
   declare readonly holder?: string
@@ -57,6 +58,7 @@ export class Invalid extends LeaseholdError {
 const classes: Record<string, typeof LeaseholdError | undefined> = {
   ambiguous: Unavailable,
   busy: Busy,
+  contended: Busy,
   invalid: Invalid,
   lost: Lost,
   unavailable: Unavailable,

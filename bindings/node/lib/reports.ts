@@ -35,7 +35,7 @@ export async function log(record: LogRecord): Promise<void> {
 export async function forwardLogs(): Promise<void> {
   const feed = dispatcher.host.logs()
   if (!feed) return
-  if (process.env.LEASEHOLD_DEBUG) {
+  if (process.env.LEASEHOLD_DEBUG === '1') {
     process.once('beforeExit', () => {
       const flush = dispatcher.host.flushLogs()
       if (flush !== null) void settle(flush)

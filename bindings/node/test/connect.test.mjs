@@ -7,7 +7,8 @@ import { tmpdir } from 'node:os'
 import { test } from 'node:test'
 import { createServer } from 'node:tls'
 import { Worker } from 'node:worker_threads'
-import { connect } from 'leasehold'
+import { Busy, connect } from 'leasehold'
+import { toError } from '../dist/errors.js'
 import { cli, exec, logs, redis, unixOnly, until, windows } from './support.mjs'
 
 const cwd = mkdtempSync(`${tmpdir()}/leasehold-`)
@@ -34,6 +35,12 @@ test("another library's arguments get the next step", () => {
   assert.throws(() => connect(`${redis}?keyPrefix=app:`), { hint: /prefix plus name/ })
   assert.throws(() => connect(redis, { prefix: '{app}:' }), { hint: /prefix plus name/ })
   assert.throws(() => connect(redis).lock('job', { host: 'a' }), /"host"; the options are/)
+})
+
+test('contention is busy, and no outage', () => {
+  const error = toError({ code: 'contended', message: 'every write lost' })
+  assert(error instanceof Busy)
+  assert.equal(error.code, 'contended')
 })
 
 test('without a URL it agrees with the CLI, and with one it refuses', unixOnly, async (t) => {

@@ -31,7 +31,7 @@ impl Exit {
     pub(crate) const UNREACHABLE: Self = Self::Code(122);
     /// `run`: the lock was lost, or `--max-hold` was over, while the command ran.
     pub(crate) const LOST: Self = Self::Code(123);
-    /// `run`: another held the lock for the whole wait.
+    /// `run`: others held the lock, or competed for it, for the whole wait.
     pub(crate) const BUSY: Self = Self::Code(124);
     /// `run`: wrong usage or configuration; the command was not started.
     pub(crate) const USAGE: Self = Self::Code(125);
@@ -96,13 +96,13 @@ impl Scheme {
 
     const fn of(self, kind: ErrorKind) -> Exit {
         match (self, kind) {
-            (Self::Run, ErrorKind::Busy) => Exit::BUSY,
+            (Self::Run, ErrorKind::Busy | ErrorKind::Contended) => Exit::BUSY,
             (Self::Run, ErrorKind::Lost) => Exit::LOST,
             (Self::Run, ErrorKind::Unavailable | ErrorKind::Ambiguous | ErrorKind::Protocol) => {
                 Exit::UNREACHABLE
             }
             (Self::Run, _) => Exit::USAGE,
-            (Self::Ask, ErrorKind::Busy | ErrorKind::Lost) => Exit::NO,
+            (Self::Ask, ErrorKind::Busy | ErrorKind::Contended | ErrorKind::Lost) => Exit::NO,
             (Self::Ask, _) => Exit::ERROR,
         }
     }
@@ -157,9 +157,9 @@ impl Problem {
         self
     }
 
-    /// Whether it is that another holds the lock.
+    /// Whether it is that others hold the lock, or compete for it.
     pub(crate) const fn is_busy(&self) -> bool {
-        matches!(self.cause, Cause::Library(ErrorKind::Busy))
+        self.kind().is_busy()
     }
 
     /// The kind of the library's error; `Invalid` for all else.
@@ -190,11 +190,9 @@ impl std::error::Error for Problem {}
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let message = error.to_string();
-        let name = error.lock_name().unwrap_or_default();
-        let message = match message.strip_prefix(&format!("lock {name:?}: ")) {
-            Some(message) => format!("{}: {message}", output::lock(name)),
-            None => message,
+        let message = match (error.lock_name(), error.store()) {
+            (Some(name), None) => format!("{}: {}", output::lock(name), error.message()),
+            _ => error.to_string(),
         };
         Self {
             message,

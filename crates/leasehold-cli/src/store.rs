@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use leasehold::{
     Client, ClientBuilder, Error, ErrorKind,
-    backend::{file, without_password},
+    backend::{Cause, file, without_password},
 };
 use serde_json::{Map, Value, json};
 
@@ -199,7 +199,8 @@ impl Store {
         }
         // The URL was probably forgotten, and with a local file every host would run the command.
         if self.by_default
-            && let Some(advice) = error.hint().filter(|it| it.contains("file:PATH"))
+            && error.is_caused_by(Cause::UnusableFile)
+            && let Some(advice) = error.hint()
         {
             let hint = format!(
                 "no store is given, so set {} to one that all hosts share, such as redis://HOST. \

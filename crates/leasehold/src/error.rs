@@ -2,7 +2,7 @@ use std::{error::Error as StdError, fmt, sync::Arc, time::Duration};
 
 use leasehold_core::{Holder, HolderKind, LabelError, ModeError, NameError, TtlError, lease::Loss};
 
-use crate::backend::{Failure, Sent};
+use crate::backend::{Cause, Failure, Sent};
 
 /// What this crate's calls return.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -13,13 +13,17 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The request was sent and no answer came: the lock may or may not be taken. It is being
-    /// undone in the background; at worst the name stays taken for one TTL.
+    /// The request may or may not have taken effect: no answer came, or replicas or other nodes
+    /// have not confirmed it. An acquire is undone in the background; at worst the name stays
+    /// taken for one TTL.
     Ambiguous,
     /// Another owner held the lock for the whole wait.
     Busy,
     /// The name is held by a semaphore with a different limit.
     Conflict,
+    /// The store works, but the lock is in such demand that this acquire lost every write to a
+    /// concurrent one. Handle it like [`Busy`](Self::Busy), although no holder is known.
+    Contended,
     /// The store refuses this user: password, permission.
     Denied,
     /// A name, TTL, URL or other setting that is not allowed. Nothing was sent.
@@ -30,8 +34,16 @@ pub enum ErrorKind {
     Protocol,
     /// The store cannot be reached, or cannot serve at the moment.
     Unavailable,
-    /// This store cannot do that; the message names one that can.
+    /// This store, server or platform cannot do that.
     Unsupported,
+}
+
+impl ErrorKind {
+    /// Whether other callers have kept this one from the lock: `Busy` or `Contended`.
+    #[must_use]
+    pub const fn is_busy(self) -> bool {
+        matches!(self, Self::Busy | Self::Contended)
+    }
 }
 
 /// The one error type of this crate.
@@ -41,6 +53,7 @@ pub struct Error(Box<Inner>);
 #[derive(Clone)]
 struct Inner {
     kind: ErrorKind,
+    cause: Option<Cause>,
     message: String,
     hint: Option<String>,
     lock_name: Option<String>,
@@ -55,6 +68,7 @@ impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self(Box::new(Inner {
             kind,
+            cause: None,
             message: message.into(),
             hint: None,
             lock_name: None,
@@ -86,6 +100,15 @@ impl Error {
             .with_hint("wait longer, or list the holders and waiters: leasehold status NAME");
         error.0.holder = holder;
         error
+    }
+
+    /// The same error of an acquire. Only there does contention have a kind of its own, which says
+    /// that the work has not started. A contended release or renewal is just not confirmed.
+    pub(crate) fn of_acquire(mut self) -> Self {
+        if self.is_caused_by(Cause::Contention) {
+            self.0.kind = ErrorKind::Contended;
+        }
+        self
     }
 
     pub(crate) fn with_lock_name(mut self, name: &str) -> Self {
@@ -133,8 +156,22 @@ impl Error {
     pub const fn is_retryable(&self) -> bool {
         matches!(
             self.0.kind,
-            ErrorKind::Ambiguous | ErrorKind::Busy | ErrorKind::Unavailable
+            ErrorKind::Ambiguous | ErrorKind::Busy | ErrorKind::Contended | ErrorKind::Unavailable
         )
+    }
+
+    /// For the CLI, which reacts to some causes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_caused_by(&self, cause: Cause) -> bool {
+        self.0.cause == Some(cause)
+    }
+
+    /// For the CLI, which names the lock in its own way: the text without the lock and the store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.0.message
     }
 
     /// The next step for the user, as a message.
@@ -224,6 +261,7 @@ impl From<Failure> for Error {
             (kind, _) => kind,
         };
         let mut error = Self::new(kind, failure.message());
+        error.0.cause = failure.known_cause();
         error.0.hint = failure.hint().map(Into::into);
         error.0.source = failure.source();
         error

@@ -135,7 +135,7 @@ impl MultiLock {
             Err(error) if error.kind() == ErrorKind::Unsupported => unless_busy(
                 take_in_turn(&WaitBudget::new(client, &asks, Duration::ZERO), &asks).await,
             ),
-            taken => taken,
+            taken => unless_busy(taken).map(Option::flatten),
         }
     }
 }

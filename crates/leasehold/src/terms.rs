@@ -7,7 +7,7 @@ use leasehold_core::Mode;
 use crate::{
     client::Client,
     driver::acquire::{self, spec::LockSpec},
-    error::{ErrorKind, Result},
+    error::Result,
     guard::Guard,
     request::LockRequest,
 };
@@ -58,7 +58,7 @@ pub(crate) async fn take(client: &Client, ask: &LockSpec, wait: Duration) -> Res
 /// That another holds what was only tried is no error.
 pub(crate) fn unless_busy<T>(taken: Result<T>) -> Result<Option<T>> {
     match taken {
-        Err(error) if error.kind() == ErrorKind::Busy => Ok(None),
+        Err(error) if error.kind().is_busy() => Ok(None),
         taken => taken.map(Some),
     }
 }

@@ -12,7 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use leasehold::{Client, ErrorKind, Guard, fence::sqlx as fence};
+use leasehold::{Client, Guard, fence::sqlx as fence};
 use sqlx::PgPool;
 use tracing::Instrument;
 
@@ -100,7 +100,7 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         match self {
             Self::NoInvoice => (StatusCode::NOT_FOUND, "no such invoice\n").into_response(),
-            Self::Lock(error) if error.kind() == ErrorKind::Busy => {
+            Self::Lock(error) if error.kind().is_busy() => {
                 let again = [(RETRY_AFTER, "1")];
                 (StatusCode::SERVICE_UNAVAILABLE, again, "being charged\n").into_response()
             }

@@ -22,7 +22,7 @@ class Error(Exception):
 
 
 class Busy(Error):
-    """The lock was still held when the wait timed out."""
+    """The wait timed out while others held the lock, or with the code contended competed for it."""
 
     __module__ = "leasehold"
     code = "busy"
@@ -54,6 +54,7 @@ class Invalid(Error, ValueError):
 
 _CLASSES: dict[str, type[Error]] = {
     "ambiguous": Unavailable,
+    "contended": Busy,
     **{it.code: it for it in (Busy, Lost, Unavailable, Invalid)},
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn report_problem(problem: &Problem) {
     let exit = problem.exit(Scheme::Run);
     let event = match (exit, problem.kind()) {
         (Exit::Signal(_), _) => "cancelled",
-        (_, ErrorKind::Busy) => "busy",
+        (_, kind) if kind.is_busy() => "busy",
         (_, ErrorKind::Unavailable | ErrorKind::Ambiguous) => "unavailable",
         _ => "error",
     };

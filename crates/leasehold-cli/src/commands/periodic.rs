@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    Client, Cron, Error, HolderKind, JobCall, JobEnding, JobSkip, Lock, OncePer, SkipReason,
-    StoreAccess,
+    Client, Cron, Error, ErrorKind, HolderKind, JobCall, JobEnding, JobSkip, Lock, OncePer,
+    SkipReason, StoreAccess,
 };
 
 use super::{crontab::Notifier, show};
@@ -160,7 +160,7 @@ impl<'a> Job<'a> {
         // No option helps a late start whose record is gone.
         let has_no_remedy = self.options.is_late_start && error.holder().is_none();
         let mut problem = Problem::from(error);
-        if problem.is_busy() {
+        if problem.kind() == ErrorKind::Busy {
             let options = self.options;
             let could_skip = self.cron.is_some()
                 && !(options.now || options.skip_if_busy || options.allow_overlap || has_no_remedy);

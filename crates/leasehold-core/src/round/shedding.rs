@@ -73,15 +73,15 @@ impl Shedding {
     }
 
     /// Takes in the `queue` that the store has returned, and the `commands` that are applied to it.
-    /// `now` is on the clock of that queue.
+    /// `queue_now` is on the clock of that queue.
     pub(super) fn observe(
         &mut self,
         queue: &[Waiter],
         commands: &[Command],
-        now: Instant,
+        queue_now: Instant,
         conditions: &Conditions,
     ) {
-        let live = Vec::from_iter(queue.iter().filter(|it| it.alive_until > now));
+        let live = Vec::from_iter(queue.iter().filter(|it| it.alive_until > queue_now));
         let (now, was_active) = (conditions.now, self.is_active(conditions.now));
         if live.is_empty() || !was_active && live.len() < SHORT_QUEUE {
             return *self = Self::default();

@@ -16,13 +16,34 @@ pub enum Sent {
     Maybe,
 }
 
+/// A cause that code reacts to, so that no decision depends on the wording of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The other end has closed the connection.
+    ConnectionClosed,
+    /// Every write has lost to a concurrent one.
+    Contention,
+    /// The URL has a user, and nothing gives a password.
+    MissingPassword,
+    /// The user is logged in, and lacks a permission.
+    MissingPermission,
+    /// The server's memory is full.
+    OutOfMemory,
+    /// The server is a replica, or read-only.
+    ReadOnly,
+    /// The file store cannot use its file, and another file may work.
+    UnusableFile,
+}
+
 /// Why a backend could not answer. That another holds the lock is an answer, never a failure.
 #[derive(Clone)]
-pub struct Failure(Box<Cause>);
+pub struct Failure(Box<Inner>);
 
 #[derive(Clone)]
-struct Cause {
+struct Inner {
     kind: ErrorKind,
+    cause: Option<Cause>,
     sent: Sent,
     message: String,
     hint: Option<String>,
@@ -34,8 +55,9 @@ impl Failure {
     /// A failure of kind `kind`, `sent` saying whether the request can have had an effect.
     #[must_use]
     pub fn new(kind: ErrorKind, sent: Sent, message: impl Into<String>) -> Self {
-        Self(Box::new(Cause {
+        Self(Box::new(Inner {
             kind,
+            cause: None,
             sent,
             message: message.into(),
             hint: None,
@@ -66,6 +88,7 @@ impl Failure {
     pub(crate) fn contended() -> Self {
         Self::no_answer("the lock is contended, and every write lost to a concurrent one")
             .with_hint("move this client nearer to the store, or use Redis, etcd or ZooKeeper")
+            .with_cause(Cause::Contention)
     }
 
     /// An acquire was not sent, because the store's grace period lasts until `end`.
@@ -102,6 +125,11 @@ impl Failure {
         self
     }
 
+    pub(crate) fn with_cause(mut self, cause: impl Into<Option<Cause>>) -> Self {
+        self.0.cause = cause.into();
+        self
+    }
+
     /// The same failure with the error behind it.
     #[must_use]
     pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
@@ -127,6 +155,15 @@ impl Failure {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         self.0.kind
+    }
+
+    pub(crate) const fn known_cause(&self) -> Option<Cause> {
+        self.0.cause
+    }
+
+    #[allow(dead_code)] // not every store needs it
+    pub(crate) fn is_caused_by(&self, cause: Cause) -> bool {
+        self.0.cause == Some(cause)
     }
 
     /// Whether the request can have had an effect.
@@ -171,7 +208,7 @@ impl Failure {
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cause {
+        let Inner {
             kind,
             sent,
             message,

@@ -37,6 +37,7 @@ pub(crate) use self::{
 #[doc(hidden)]
 pub use self::{
     common::{activity::Activity, address::store_of, files::read_secret},
+    failure::Cause,
     hand_off::HandOff,
 };
 use crate::clock::Clock;

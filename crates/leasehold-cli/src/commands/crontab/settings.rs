@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, Ttl, backend::store_of};
+use leasehold::{
+    Client, Ttl,
+    backend::{Cause, store_of},
+};
 use nix::unistd::{User, geteuid};
 
 use super::file::Crontab;
@@ -197,11 +200,9 @@ impl Settings {
 
 /// Validates `url`, and says whether it is valid only with a password from elsewhere.
 fn needs_password(url: &str) -> Result<bool, Problem> {
-    // A lazy client sends nothing, so any password will do.
-    let with_password = || Client::builder().password("unused").connect_lazy(url);
     match Client::builder().connect_lazy(url) {
         Ok(_) => Ok(false),
-        Err(_) if with_password().is_ok() => Ok(true),
+        Err(error) if error.is_caused_by(Cause::MissingPassword) => Ok(true),
         Err(error) => Err(error.into()),
     }
 }

@@ -7,6 +7,7 @@ use leasehold_testkit::servers::{PgBouncer, PostgresServer};
 use crate::harness::{Deployment, Workload};
 
 mod access;
+mod contention;
 mod job;
 mod log;
 mod replication;

@@ -11,7 +11,7 @@ use super::{
     duration::{parse_duration, parse_seconds},
     password::Password,
 };
-use crate::backend::Failure;
+use crate::backend::{Cause, Failure};
 
 /// A URL that is being read. Lists of names are separated by spaces.
 #[derive(Clone)]
@@ -237,7 +237,8 @@ pub(crate) fn check_login(
 ) -> Result<(), Failure> {
     match (user, password) {
         (Some(_), None) => Err(Failure::invalid("a user is given without a password")
-            .with_hint("write USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user")),
+            .with_hint("write USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user")
+            .with_cause(Cause::MissingPassword)),
         _ => Ok(()),
     }
 }

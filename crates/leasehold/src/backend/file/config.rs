@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::{
     backend::{
-        Failure,
+        Cause, Failure,
         common::{address::trimmed, setters::setters, url::check_length},
         without_password,
     },
@@ -72,6 +72,7 @@ impl Config {
                     "no state directory: neither XDG_STATE_HOME nor HOME is an absolute path",
                 )
                 .with_hint("name the file with --url file:PATH")
+                .with_cause(Cause::UnusableFile)
             })?;
         let mut config = Self::new(state.join("leasehold").join("locks.db"));
         config.own_directory = true;

@@ -5,7 +5,7 @@ use std::{io, path::Path};
 use rusqlite::ErrorCode;
 use rustix::io::Errno;
 
-use super::super::{Failure, Sent};
+use super::super::{Cause, Failure, Sent};
 use crate::error::ErrorKind;
 
 /// A failure to `act` ("open", "lock") on the file `path`.
@@ -21,13 +21,14 @@ pub(super) fn io(act: &str, path: &Path, error: io::Error) -> Failure {
         _ => ErrorKind::Unavailable,
     };
     let failure = Failure::new(kind, Sent::No, message).with_source(error);
-    match kind {
-        ErrorKind::Denied => failure.with_hint(
-            "this needs write permission on the directory; or use another store: --url file:PATH",
-        ),
-        ErrorKind::Invalid => failure.with_hint("choose another file with --url file:PATH"),
-        _ => failure,
-    }
+    let hint = match kind {
+        ErrorKind::Denied => {
+            "this needs write permission on the directory; or use another store: --url file:PATH"
+        }
+        ErrorKind::Invalid => "choose another file with --url file:PATH",
+        _ => return failure,
+    };
+    failure.with_hint(hint).with_cause(Cause::UnusableFile)
 }
 
 /// Another SQLite client keeps the database `path` locked for too long.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    super::Failure,
+    super::{Cause, Failure},
     config::Config,
     failure,
     rights::{self, Rights},
@@ -151,7 +151,8 @@ fn check_file_system(directory: &Path) -> Result<(), Failure> {
     Err(Failure::invalid(format!(
         "{directory} is on an unsupported file system ({name}): file locks may not work"
     ))
-    .with_hint("name a file on a local disk with --url file:PATH, or use a server: redis://HOST"))
+    .with_hint("name a file on a local disk with --url file:PATH, or use a server: redis://HOST")
+    .with_cause(Cause::UnusableFile))
 }
 
 #[cfg(test)]

@@ -6,7 +6,13 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::{Connection, ErrorCode, OpenFlags, config::DbConfig};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-use super::{super::Failure, failure, gate::Pass, log, place::Place};
+use super::{
+    super::{Cause, Failure},
+    failure,
+    gate::Pass,
+    log,
+    place::Place,
+};
 use crate::os;
 
 /// What marks a database as ours: "Lshd".
@@ -213,4 +219,5 @@ fn judge(path: &Path, marks: (i64, i64)) -> Result<(), Failure> {
 fn foreign(path: &Path, what: &str) -> Failure {
     Failure::invalid(format!("{} is {what}", path.display()))
         .with_hint("choose another file with --url file:PATH; this one was not changed")
+        .with_cause(Cause::UnusableFile)
 }

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use crate::{
     backend::{
-        Failure, Sent,
+        Cause, Failure, Sent,
         common::{text::one_line, tls},
     },
     error::ErrorKind,
@@ -46,7 +46,9 @@ impl Error {
     pub(super) fn server(number: u16, message: &str) -> Self {
         let message = &one_line(message);
         let (class, kind) = classify(number, message);
-        let mut failure = Failure::new(kind, Sent::No, message);
+        let lacks_grant = matches!(number, 1044 | TABLE_ACCESS_DENIED);
+        let cause = lacks_grant.then_some(Cause::MissingPermission);
+        let mut failure = Failure::new(kind, Sent::No, message).with_cause(cause);
         if let Some(hint) = hint(number, message) {
             failure = failure.with_hint(hint);
         }

@@ -9,7 +9,7 @@ use super::{
     statement::Row,
 };
 use crate::backend::{
-    Failure, Finding, Sent,
+    Cause, Failure, Finding, Sent,
     common::sql::{self, Defect, Severity},
 };
 
@@ -208,7 +208,9 @@ fn refused(failure: Failure) -> Failure {
         "cannot see or create the lock tables: {}",
         failure.message()
     );
-    let grants = failure.hint().filter(|it| it.contains("GRANT"));
+    let grants = failure
+        .hint()
+        .filter(|_| failure.is_caused_by(Cause::MissingPermission));
     let grants = grants.unwrap_or("ask an administrator");
     let hint = format!("{grants}\nIf the tables are missing, this comes first:\n{STATEMENTS};");
     Failure::new(failure.kind(), Sent::No, message).with_hint(hint)

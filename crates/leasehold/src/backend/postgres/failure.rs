@@ -5,7 +5,7 @@ use std::error::Error as _;
 use tokio_postgres::error::SqlState;
 
 use crate::{
-    backend::{Failure, Sent, common::text::one_line},
+    backend::{Cause, Failure, Sent, common::text::one_line},
     error::ErrorKind,
 };
 
@@ -228,6 +228,7 @@ pub(super) fn check_engine<'a>(parameter: impl Fn(&str) -> Option<&'a str>) -> R
 pub(super) fn read_only() -> Failure {
     Failure::unavailable("the server is a standby or read-only")
         .with_hint("connect to the primary, with default_transaction_read_only off")
+        .with_cause(Cause::ReadOnly)
 }
 
 /// The server reports success, but a failover could lose the commit.

@@ -4,7 +4,7 @@ use redis::{RedisError, ServerError};
 
 use crate::{
     backend::{
-        Failure, Sent,
+        Cause, Failure, Sent,
         common::{text::one_line, tls},
     },
     error::ErrorKind,
@@ -24,18 +24,10 @@ const TRANSIENT: [(&str, &str); 9] = [
         "NOREPLICAS",
         "the server has too few replicas and refuses writes",
     ),
-    ("OOM", FULL),
+    ("OOM", "the server's memory is full"),
     ("CLUSTERDOWN", "the cluster is down"),
     ("TRYAGAIN", "the slot is being migrated"),
 ];
-
-/// How the message begins when the server is out of memory.
-pub(super) const FULL: &str = "the server's memory is full";
-
-const LACKS: &str = "missing permission";
-
-/// The message for a connection that the other end closed.
-pub(super) const CLOSED: &str = "the connection was closed";
 
 /// The failure behind an error of the client library; `sent` says whether the request had gone
 /// out when the connection was to blame.
@@ -55,29 +47,34 @@ pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
     if error.kind() == redis::ErrorKind::InvalidClientConfig {
         return Failure::invalid(one_line(&error.to_string()));
     }
-    let (message, hint) = if error.is_connection_refusal() {
+    let (message, hint, cause) = if error.is_connection_refusal() {
         (
             "the connection is refused",
             "does a server listen at this address?",
+            None,
         )
     } else if error.is_timeout() {
-        ("timed out", "check the server and the network")
+        ("timed out", "check the server and the network", None)
     } else if error.is_connection_dropped() {
-        (CLOSED, "check the server's log")
+        (
+            "the connection was closed",
+            "check the server's log",
+            Some(Cause::ConnectionClosed),
+        )
     } else {
         let message = one_line(&error.to_string());
         return Failure::new(ErrorKind::Unavailable, sent, message).with_source(error.clone());
     };
-    let failure = Failure::new(ErrorKind::Unavailable, sent, message);
+    let failure = Failure::new(ErrorKind::Unavailable, sent, message).with_cause(cause);
     failure.with_hint(hint).with_source(error.clone())
 }
 
 /// The same while a connection is being set up.
 pub(super) fn from_handshake(error: &RedisError) -> Failure {
     let failure = from_error(error, Sent::No);
-    match failure.message() {
-        CLOSED => failure.with_hint("is it a Redis server, and does it expect TLS (rediss://)?"),
-        _ => failure,
+    match failure.is_caused_by(Cause::ConnectionClosed) {
+        true => failure.with_hint("is it a Redis server, and does it expect TLS (rediss://)?"),
+        false => failure,
     }
 }
 
@@ -134,7 +131,7 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     }
     for (word, message) in TRANSIENT {
         if says(word) {
-            return unavailable(message);
+            return unavailable(message).with_cause((word == "OOM").then_some(Cause::OutOfMemory));
         }
     }
     if matches!(code, "MOVED" | "ASK") {
@@ -212,7 +209,7 @@ pub(super) fn rejects_eval(error: &RedisError) -> bool {
 /// Managed services each have their own words for that.
 pub(super) fn is_declined(failure: &Failure) -> bool {
     match failure.kind() {
-        ErrorKind::Denied => failure.message().starts_with(LACKS),
+        ErrorKind::Denied => failure.is_caused_by(Cause::MissingPermission),
         _ => !failure.is_transient(),
     }
 }
@@ -225,7 +222,8 @@ pub(super) fn unsupported(commands: &str) -> Failure {
 
 /// The user's ACL does not allow `what`.
 pub(super) fn lacks(what: &str) -> Failure {
-    denied(&format!("{LACKS}: {what}"))
+    denied(&format!("missing permission: {what}"))
+        .with_cause(Cause::MissingPermission)
         .with_hint("grant the permissions under \"Permissions (ACL)\" on the Redis store's page")
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::{
     cluster::slot,
     config::Config,
-    connection::{Connection, ConnectionManager, REPLICA, Timeouts},
+    connection::{Connection, ConnectionManager, Timeouts},
     failure, health, inspect,
     keys::{Keys, Prefix},
     push::Router,
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
+        Activity, Cause, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
         hedge::Context,
         node::{
             Greeting, Mark, Names, Node, NodeEvent, Notify, QueueState, Queueing, Reply, Session,
@@ -412,10 +412,10 @@ impl Session for RedisSession {
 
 /// A replica is refused for good: among several nodes none takes another's place.
 fn alone(failure: Failure) -> Failure {
-    if failure.message() != REPLICA {
+    if !failure.is_caused_by(Cause::ReadOnly) {
         return failure;
     }
-    Failure::invalid(REPLICA)
+    Failure::invalid(failure.message())
 }
 
 /// The notification of a release.

@@ -16,7 +16,7 @@ use super::{
     unwind::catch_panic,
     wire,
 };
-use crate::backend::{Event, Failure, Name, Sent, common::listeners::event};
+use crate::backend::{Cause, Event, Failure, Name, Sent, common::listeners::event};
 
 /// Where a round has stopped without a failure.
 pub(super) enum Outcome {
@@ -193,6 +193,7 @@ impl<R: Register> Shared<R> {
 pub(super) fn contended(spent: Duration) -> Failure {
     let secs = spent.as_secs();
     Failure::unavailable(format!("every write lost to a concurrent one for {secs} s"))
+        .with_cause(Cause::Contention)
 }
 
 /// When dropped, notes that the outcome of writing these drafts is unknown.

@@ -33,7 +33,7 @@ pub(crate) async fn try_all(
             first.iter().for_each(release::withdraw_again);
         }
     }
-    let Some(grants) = answer.map_err(|it| shared.error(it))? else {
+    let Some(grants) = answer.map_err(|it| shared.error(it).of_acquire())? else {
         return Ok(None);
     };
     if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {

@@ -20,8 +20,9 @@ const ROTATION_GRACE: Duration = Duration::from_secs(30);
 /// What the store has said to one acquire, and what it has left unanswered. It does no I/O.
 ///
 /// The core only says why a call stops, such as "the time is up". The caller needs to know more:
-/// whether somebody holds the lock (`Busy`), or whether the store has failed (`Unavailable` or
-/// `Ambiguous`). So the driver records each response here, and [`into_error`](Self::into_error)
+/// whether somebody holds the lock (`Busy`), whether its writes have lost to others (`Contended`), or
+/// whether the store has failed (`Unavailable` or `Ambiguous`).
+/// So the driver records each response here, and [`into_error`](Self::into_error)
 /// weighs them at the end. To change which error a call gets, add a row to that function's test.
 ///
 /// Earlier responses also decide whether a denial is retried, and whether an attempt is a heartbeat.
@@ -129,7 +130,7 @@ impl Responses {
     ) -> Error {
         let waited = rounded(context.elapsed);
         let busy = |holder| Error::busy(context.elapsed, holder).with_store(context.store);
-        let failed = |failure| Error::from(failure).with_store(context.store);
+        let failed = |failure| Error::from(failure).of_acquire().with_store(context.store);
         let was_refused = matches!(self.last_answer, Some(Answer::Refused(_)));
         let is_silent = match withdrawal {
             Withdrawal::Needless | Withdrawal::Confirmed => false,
@@ -166,6 +167,7 @@ fn unanswered(waited: Duration, earlier: Option<Failure>) -> Failure {
         return Failure::no_answer(format!("no response within {waited:?}"));
     };
     let failure = Failure::no_answer(format!("gave up after {waited:?}: {earlier}"));
+    let failure = failure.with_cause(earlier.known_cause());
     earlier.hint().into_iter().fold(failure, Failure::with_hint)
 }
 

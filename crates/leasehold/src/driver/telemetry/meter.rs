@@ -58,11 +58,7 @@ mod on {
         }
 
         pub(in crate::driver) fn not_acquired(&self, kind: ErrorKind, waited: Duration) {
-            let outcome = if kind == ErrorKind::Busy {
-                "busy"
-            } else {
-                "failed"
-            };
+            let outcome = if kind.is_busy() { "busy" } else { "failed" };
             self.waited(outcome, waited);
         }
 

@@ -7,7 +7,7 @@ use leasehold_core::Instant;
 use super::{Connection, last};
 use crate::{
     backend::{
-        Failure, Finding,
+        Cause, Failure, Finding,
         common::skew,
         health::Check,
         hedge,
@@ -62,9 +62,8 @@ pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection)
     }
     // That one is unavailable says less than that another refuses.
     let is_outage = |it: &Failure| it.kind() == ErrorKind::Unavailable;
-    let read_only = failure::read_only();
     let reason =
-        (reasons.into_iter()).min_by_key(|it| (is_outage(it), it.message() != read_only.message()));
+        (reasons.into_iter()).min_by_key(|it| (is_outage(it), !it.is_caused_by(Cause::ReadOnly)));
     Err(reason.unwrap_or_else(|| Failure::invalid("the URL names no server")))
 }
 

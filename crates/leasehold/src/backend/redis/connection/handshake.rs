@@ -10,7 +10,7 @@ use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 use super::{Missing, RawConnection, epoch::Epoch};
 use crate::{
     backend::{
-        Failure, Sent,
+        Cause, Failure, Sent,
         common::stall::StallDetector,
         health::Verdict,
         redis::{
@@ -24,9 +24,6 @@ use crate::{
     },
     error::ErrorKind,
 };
-
-/// The message for a replica.
-pub(in crate::backend::redis) const REPLICA: &str = "the server is a read-only replica";
 
 /// What the handshake found out, as far as the server tells.
 #[derive(Clone, Debug)]
@@ -251,7 +248,9 @@ async fn check_replication(
 }
 
 fn replica() -> Failure {
-    Failure::unavailable(REPLICA).with_hint("connect to its primary")
+    Failure::unavailable("the server is a read-only replica")
+        .with_hint("connect to its primary")
+        .with_cause(Cause::ReadOnly)
 }
 
 /// The id of the server's process, unless it does not tell.

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Event, Failure, Sent, hedge,
-        redis::{config::Config, failure, push::Router, sentinel::Watch},
+        Activity, Cause, Event, Failure, Sent, hedge,
+        redis::{config::Config, push::Router, sentinel::Watch},
     },
     clock::Clock,
     error::ErrorKind,
@@ -152,7 +152,7 @@ fn unsent(cause: &Failure) -> Failure {
     } else {
         cause.kind()
     };
-    let failure = Failure::new(kind, Sent::No, cause.message());
+    let failure = Failure::new(kind, Sent::No, cause.message()).with_cause(cause.known_cause());
     match cause.hint() {
         Some(hint) => failure.with_hint(hint),
         None => failure,
@@ -359,7 +359,9 @@ impl Reconnector {
             let open = || Connection::open(config, &self.router, before);
             match hedge::backed_up(&config.clock, Duration::ZERO, open(), open).await {
                 // Once a connection has worked, a closed one is an outage.
-                Err(failure) if before.is_none() && failure.message() == failure::CLOSED => {
+                Err(failure)
+                    if before.is_none() && failure.is_caused_by(Cause::ConnectionClosed) =>
+                {
                     Err(handshake::find_filter(config).await.unwrap_or(failure))
                 }
                 opened => opened,

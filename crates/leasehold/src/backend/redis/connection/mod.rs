@@ -21,7 +21,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use self::transport::{Dialed, Stream};
 pub(super) use self::{
     commands::Missing,
-    handshake::REPLICA,
     manager::ConnectionManager,
     timeout::Timeouts,
     transport::{Dialer, RawConnection},
@@ -41,7 +40,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure, Sent,
+        Cause, Event, Failure, Sent,
         common::stall::{self, StallDetector},
     },
     clock::Clock,
@@ -428,7 +427,7 @@ impl Connection {
             // On the heap: each request would carry room for it.
             None => match Box::pin(once.get_or_try_init(|| self.send_subscribe(channel))).await {
                 // Redis 8.8 refuses subscriptions while it is full. The next call tries again.
-                Err(it) if it.message().starts_with(failure::FULL) => Ok(false),
+                Err(it) if it.is_caused_by(Cause::OutOfMemory) => Ok(false),
                 subscribed => subscribed.copied(),
             },
         }

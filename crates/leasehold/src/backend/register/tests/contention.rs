@@ -255,10 +255,22 @@ async fn a_waiter_that_cannot_enter_the_queue_is_told_of_the_contention() {
         sql.0.losses.store(u32::MAX, Relaxed);
         let lock = sql.client(2).lock("x").with_wait(wait);
         let error = lock.acquire().await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
+        assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
         assert!(error.to_string().contains("is contended"), "{error}");
         assert!(error.hint().unwrap().contains("Redis"), "{error:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn contention_skips_a_try_and_leaves_a_release_unconfirmed() {
+    let sql = Sql::default();
+    let client = sql.client(1);
+    let reader = client.rw_lock("x").read().await.unwrap();
+    sql.0.losses.store(u32::MAX, Relaxed);
+    let tried = sql.client(2).rw_lock("x").try_read().await;
+    assert!(matches!(tried, Ok(None)), "{tried:?}");
+    let error = reader.release().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -273,7 +285,7 @@ async fn a_reader_that_has_only_backed_off_is_told_of_the_contention() {
         sql.0.losses.store(0, Relaxed);
     };
     let error = tokio::join!(lock.read(), calm).0.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
     assert!(error.to_string().contains("is contended"), "{error}");
 }
 

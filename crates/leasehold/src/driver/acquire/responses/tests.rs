@@ -63,8 +63,8 @@ const ROWS: &[Row] = {
         (&[Granted, CutOff],              Stop::TimedOut,    Confirmed, Kind::Busy,        "held by another owner"),
 
         // The call has lost its writes, and has met no holder.
-        (&[BackedOff],                    Stop::TimedOut,    Needless,  Kind::Ambiguous,   "is contended"),
-        (&[BackedOff, CutOff],            Stop::TimedOut,    Confirmed, Kind::Ambiguous,   "is contended"),
+        (&[BackedOff],                    Stop::TimedOut,    Needless,  Kind::Contended,   "is contended"),
+        (&[BackedOff, CutOff],            Stop::TimedOut,    Confirmed, Kind::Contended,   "is contended"),
         (&[BackedOff, Throttled, CutOff], Stop::TimedOut,    Confirmed, Kind::Unavailable, "throttled"),
         (&[BackedOff, CutOff],            Stop::TimedOut,    Pending,   Kind::Ambiguous,   "no response within 2s"),
         (&[BackedOff, Refused],           Stop::TimedOut,    Confirmed, Kind::Busy,        "on rival"),

@@ -112,7 +112,7 @@ async fn a_distant_waiter_that_keeps_losing_is_told_of_the_contention() {
     });
     let lock = client.lock("x").with_wait(15 * SECOND);
     let error = lock.acquire().await.unwrap_err();
-    assert!(error.to_string().contains("is contended"), "{error}");
+    assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
 }
 
 #[tokio::test(start_paused = true)]

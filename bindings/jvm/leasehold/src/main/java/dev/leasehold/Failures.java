@@ -21,7 +21,7 @@ final class Failures {
             failure.get("retryable").isTrue());
     return switch (code) {
       case AMBIGUOUS, UNAVAILABLE -> new StoreUnavailableException(details);
-      case BUSY -> new LockBusyException(details, text(failure, "holder"));
+      case BUSY, CONTENDED -> new LockBusyException(details, text(failure, "holder"));
       case CLOSED -> new ClientClosedException(details);
       case CONFLICT -> new LockConflictException(details);
       case DENIED -> new PermissionDeniedException(details);

@@ -17,6 +17,8 @@ public class LeaseholdException extends RuntimeException {
     CLOSED,
     /** The request contradicts how others use the name. */
     CONFLICT,
+    /** The lock is in such demand that every write lost to a concurrent one. */
+    CONTENDED,
     /** The store refused the credentials, or they lack a permission. */
     DENIED,
     /** Leasehold has a bug. */

@@ -3,7 +3,7 @@ package dev.leasehold;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
-/** The lock was still held when the wait timed out. */
+/** The wait timed out while others held the lock, or competed for it. */
 public final class LockBusyException extends LeaseholdException {
   private static final long serialVersionUID = 1;
 
