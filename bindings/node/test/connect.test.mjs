@@ -80,9 +80,10 @@ test('the environment is checked until the store has read it', unixOnly, async (
   assert.deepEqual(messages, [...Array(6).fill(refusal), undefined, undefined])
 })
 
-test("a worker's PGSERVICE is refused only if it could select the server", async () => {
+test("a worker's PGSERVICE is refused only if it could select the server or its security", async () => {
   const code = (url) => `process.env.PGSERVICE = 'reports'; connect('${url}'); return 'ok'`
-  assert.equal(await inWorker(code('postgres://app@db/shop')), 'ok')
+  assert.equal(await inWorker(code('postgres://app@db/shop?sslmode=require')), 'ok')
+  assert.match(await inWorker(code('postgres://app@db/shop')), /cannot see .* PGSERVICE/)
   assert.match(await inWorker(code('postgres:///shop')), /cannot see .* PGSERVICE/)
 })
 

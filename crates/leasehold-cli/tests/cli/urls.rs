@@ -36,26 +36,6 @@ fn an_empty_host_is_reported() {
     }
 }
 
-#[cfg(feature = "postgres")]
-#[test]
-fn security_that_is_not_enforced_gets_one_warning() {
-    for (options, count) in [
-        ("channel_binding=require", 0),
-        ("sslrootcert=/dev/null", 1),
-        ("sslrootcert=/dev/null&sslmode=require", 0),
-        ("sslrootcert=/dev/null&ssl_verify_cert=false", 1),
-        ("sslrootcert=/dev/null&sslmode=verify-ca", 0),
-    ] {
-        let store = Store::at(&format!("postgres://{}/d?{options}", refusing_address()));
-        let said = store.ask(["run", "j", "-v", "--wait", "200ms", "--", "true"]);
-        assert_eq!(
-            said.stderr.matches("not enforced").count(),
-            count,
-            "{said:?}"
-        );
-    }
-}
-
 #[cfg(feature = "system-tests")]
 #[test]
 fn no_setting_that_asks_for_tls_connects_without() {

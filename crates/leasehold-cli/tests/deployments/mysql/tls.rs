@@ -96,11 +96,19 @@ fn a_ca_file_is_the_only_trust_root() {
         .case(
             case("other system roots", full, VERIFY, UNTRUSTED).env("SSL_CERT_FILE", private.ca()),
         )
-        .case(
-            pinned("REQUIRED, other CA", "ssl-mode=REQUIRED&", &wrong, Connects)
-                .warns("CA file is not used")
-                .differs("as in MySQL's client, an explicit mode decides"),
-        )
+        .case(pinned("REQUIRED", "ssl-mode=REQUIRED&", &right, Connects))
+        .case(pinned(
+            "REQUIRED, other CA",
+            "ssl-mode=REQUIRED&",
+            &wrong,
+            UNTRUSTED,
+        ))
+        .case(pinned(
+            "PREFERRED, other CA",
+            "ssl-mode=PREFERRED&",
+            &wrong,
+            UNTRUSTED,
+        ))
         .run();
     client_certificates(&server, &public, &private);
 }

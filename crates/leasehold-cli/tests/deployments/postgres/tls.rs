@@ -91,6 +91,27 @@ fn a_named_ca_is_the_only_trust_root() {
         untrusted("verify-ca", &with_ca("verify-ca", &other)),
         untrusted("verify-full", &with_ca("verify-full", &other)),
         untrusted("require with a CA", &with_ca("require", &other)),
+        untrusted("a CA alone", &format!("sslrootcert={}", other.display())),
+        untrusted("allow with a CA", &with_ca("allow", &other)),
+        untrusted("the variable alone", "").env("PGSSLROOTCERT", &other),
+        Case::new(
+            "the right CA alone",
+            site.url("sslrootcert=ISSUER"),
+            Connects,
+        ),
+        Case::new(
+            "no plain text with a CA",
+            site.as_user("plain", "sslrootcert=ISSUER"),
+            Refused("pg_hba"),
+        )
+        .differs("an impostor could offer no TLS"),
+        Case::new(
+            "disable with a CA",
+            site.as_user("plain", &with_ca("disable", &other)),
+            Connects,
+        ),
+        Case::new("root.crt alone", site.as_user("plain", ""), Connects).home_file(ROOT, &other),
+        Case::new("PGSERVICE alone", site.url(""), Refused("PGSERVICE")).env("PGSERVICE", "shop"),
         untrusted("require, variable", "sslmode=require").env("PGSSLROOTCERT", &other),
         untrusted("require, root.crt", "sslmode=require").home_file(ROOT, &other),
         untrusted("verify-full, root.crt", "sslmode=verify-full").home_file(ROOT, &other),
@@ -137,7 +158,6 @@ fn modes_and_variables_mean_what_they_do_in_libpq() {
             Connects,
         ),
         Case::new("a Unix socket has no TLS", socket, Connects),
-        Case::new("prefer with a CA", site.url("sslrootcert=ISSUER"), Connects).warns("not used"),
         Case::new(
             "the system's roots",
             site.url("sslmode=verify-full"),

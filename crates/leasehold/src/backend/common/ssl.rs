@@ -19,6 +19,17 @@ pub(crate) enum Mode {
     VerifyFull,
 }
 
+impl Mode {
+    /// The mode for a named CA file, which is always verified unless TLS is off. Without that, an
+    /// impostor would get the password, also by offering no TLS.
+    pub(crate) fn with_ca(self, ca: Option<&PathBuf>) -> Self {
+        match ca {
+            Some(_) if self > Self::Disable => self.max(Self::VerifyCa),
+            _ => self,
+        }
+    }
+}
+
 /// What a URL says about TLS. Defaults and the environment are left to the store.
 #[derive(Debug)]
 pub(crate) struct Options {
@@ -26,8 +37,7 @@ pub(crate) struct Options {
     pub(crate) mode: Option<Mode>,
     /// The mode that its other options demand, such as `sslaccept=strict`.
     pub(crate) least: Option<Mode>,
-    /// Whether it asks not to verify, or names the CA as Prisma does. Then a CA file alone does not
-    /// turn verification on.
+    /// Whether it asks not to verify. Then libpq's default CA file does not turn verification on.
     pub(crate) is_lenient: bool,
     /// Whether `ca` is an `sslcert` that came without a key.
     pub(crate) is_ca_guessed: bool,
@@ -103,7 +113,7 @@ pub(crate) fn options(url: &mut Url<'_>) -> Result<Options, Failure> {
     Ok(Options {
         mode,
         least,
-        is_lenient: is_lenient || is_ca_guessed,
+        is_lenient,
         is_ca_guessed,
         is_system,
         ca,

@@ -8,7 +8,6 @@ use crate::backend::{
     common::{
         password,
         setters::{config, setters},
-        ssl::Mode,
         tls::Tls,
         url::{Url, show},
         user::LoginUser,
@@ -58,11 +57,6 @@ impl Config {
         Url::read(url, "mysql mariadb", |url| {
             url.ignore(IGNORED);
             let mut config = Self::new(jdbc::endpoint(url)?);
-            let endpoint = &config.endpoint;
-            if endpoint.mode < Mode::VerifyCa && endpoint.tls.ca.is_some() {
-                let seen = "the CA file is not used in this SSL mode";
-                config.warnings.push(TLS.risk(seen));
-            }
             if config.endpoint.may_expose_password() {
                 let seen = "the password may be sent in clear to another host";
                 config.warnings.push(TLS.risk(seen));
@@ -146,9 +140,17 @@ mod tests {
     }
 
     #[test]
-    fn a_ca_file_alone_verifies_and_stays_the_same_file() {
-        let config = Config::from_url("mysql://h/shop?ssl-ca=Cargo.toml").unwrap();
-        assert_eq!(config.endpoint.tls.verify, Verify::Chain);
-        assert!(config.endpoint.tls.ca.unwrap().is_absolute());
+    fn a_named_ca_file_is_verified_and_stays_the_same_file() {
+        for (options, verify) in [
+            ("ssl-ca=Cargo.toml", Verify::Chain),
+            ("ssl-ca=Cargo.toml&ssl-mode=PREFERRED", Verify::Chain),
+            ("ssl-ca=Cargo.toml&ssl_verify_cert=false", Verify::Chain),
+            ("sslcert=Cargo.toml", Verify::Chain),
+            ("ssl-ca=Cargo.toml&ssl-mode=DISABLED", Verify::None),
+        ] {
+            let config = Config::from_url(&format!("mysql://h/shop?{options}")).unwrap();
+            assert_eq!(config.endpoint.tls.verify, verify, "{options}");
+            assert!(config.endpoint.tls.ca.unwrap().is_absolute());
+        }
     }
 }

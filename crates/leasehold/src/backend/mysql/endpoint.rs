@@ -48,7 +48,6 @@ pub(super) enum KeySource {
 }
 
 impl Endpoint {
-    /// As in the `mysql` client, a CA file without a mode means `VERIFY_CA`.
     pub(super) fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
         let form = "mysql://USER@HOST:PORT/DATABASE";
         let [(mut host, port)] = url.hosts(DEFAULT_PORT)?[..] else {
@@ -70,12 +69,7 @@ impl Endpoint {
         }
         let socket = url.take("socket unix_socket")?.map(PathBuf::from);
         let ssl = assign_lone_file(ssl::options(url)?);
-        let verifies = ssl.ca.is_some() && !ssl.is_lenient;
-        let mode = ssl.mode_or(if verifies {
-            Mode::VerifyCa
-        } else {
-            Mode::Prefer
-        });
+        let mode = ssl.mode_or(Mode::Prefer).with_ca(ssl.ca.as_ref());
         let paths = [ssl.ca, ssl.cert, ssl.key].map(|it| it.map(absolute));
         let names = "enable-cleartext-plugin enable_cleartext_plugin allowCleartextPasswords";
         let allows_cleartext = url.choice(names, &SWITCH)?;
@@ -133,7 +127,6 @@ fn assign_lone_file(mut ssl: ssl::Options) -> ssl::Options {
         ssl.ca = ssl
             .cert
             .take_if(|it| verifies || !has(it, "PRIVATE KEY-----"));
-        ssl.is_lenient = true;
     }
     ssl
 }

@@ -72,8 +72,8 @@ impl Error {
     /// The server offers no TLS, and the SSL mode requires it.
     pub(super) fn no_tls() -> Self {
         let failure = Failure::new(ErrorKind::Denied, Sent::No, "the server offers no TLS");
-        let hint = "set ssl_cert and ssl_key on the server, or use ssl-mode=PREFERRED; for a \
-            token through a local proxy, also add enable-cleartext-plugin=true";
+        let hint = "set ssl_cert and ssl_key on the server, or use ssl-mode=PREFERRED without \
+            ssl-ca; for a token through a local proxy, also add enable-cleartext-plugin=true";
         failure.with_hint(hint).into()
     }
 

@@ -59,6 +59,7 @@ impl Endpoint {
         let marked = format!("{:?}", copy.clone().tls_sni_servername(MARKER));
         let has_cleartext = shown != format!("{:?}", copy.enable_cleartext_plugin(false));
         let password = url.password().and_then(|it| decoded(it).ok());
+        let mode = mode.with_ca(paths[0].as_ref());
         let is_pinned = mode >= Mode::VerifyCa && paths[0].is_some();
         Self {
             host: host.into(),
@@ -101,6 +102,10 @@ mod tests {
         assert_eq!(read(&options).password, "p@ %41");
         assert!(!read(&options).allows_cleartext);
         assert!(read(&options.clone().enable_cleartext_plugin(true)).allows_cleartext);
+        assert_eq!(
+            read(&options.clone().ssl_ca("/ca.pem")).mode,
+            Mode::VerifyCa
+        );
 
         let options = options.ssl_mode(MySqlSslMode::VerifyIdentity);
         assert_eq!(read(&options).server_name.as_deref(), Some("::1"));

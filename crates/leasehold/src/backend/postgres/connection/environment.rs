@@ -143,7 +143,7 @@ pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
         SCHEMA => (lacks("leasehold_schema"), false),
         _ if parts.is_jdbc() => (false, false),
         "PGHOST" | "PGHOSTADDR" => (lacks_host, false),
-        "PGSERVICE" => (true, !lacks_host || !lacks("hostaddr")),
+        "PGSERVICE" => (true, !(lacks_host && lacks("hostaddr") || lacks("sslmode"))),
         "PGPORT" => (!node.hosts.contains(':') && lacks("port"), false),
         "PGDATABASE" => (node.path.len() <= 1 && lacks("dbname"), false),
         "PGUSER" => (user.is_empty() && lacks("user"), false),
@@ -179,6 +179,12 @@ pub(super) fn keyword(name: &str) -> Result<Option<String>, Failure> {
 
 pub(super) fn invalid(name: &str, expected: &str) -> Failure {
     Failure::invalid(format!("invalid value of {name}")).with_hint(format!("expected {expected}"))
+}
+
+/// The URL leaves a setting to `PGSERVICE` that selects the server or its security.
+pub(super) fn unread_service() -> Failure {
+    Failure::invalid("PGSERVICE is set, and service files are not supported")
+        .with_hint("unset it, or put the service's host, sslmode and sslrootcert into the URL")
 }
 
 fn text(name: &str) -> Result<Option<String>, Failure> {

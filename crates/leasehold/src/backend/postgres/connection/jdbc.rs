@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_is_as_strict_as_the_drivers() {
+    fn tls_is_at_least_as_strict_as_the_drivers() {
         for (query, mode) in [
             ("", Mode::Prefer),
             ("ssl=false", Mode::Prefer),
@@ -156,9 +156,17 @@ mod tests {
             ("ssl=true&sslmode=require", Mode::Require),
             ("ssl=false&sslmode=verify-ca", Mode::VerifyCa),
             ("channelBinding=require", Mode::Require),
+            ("sslmode=prefer", Mode::VerifyCa),
+            ("sslmode=require", Mode::VerifyCa),
+            ("sslmode=disable&sslrootcert=Cargo.toml", Mode::Disable),
             ("sslmode=require&sslrootcert=system", Mode::VerifyFull),
         ] {
-            let server = server(&format!("sslrootcert=Cargo.toml&{query}")).unwrap();
+            let ca = if mode >= Mode::VerifyCa {
+                "Cargo.toml"
+            } else {
+                ""
+            };
+            let server = server(&format!("sslrootcert={ca}&{query}")).unwrap();
             assert_eq!(server.security.mode, mode, "{query}");
         }
     }

@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use tokio_postgres::config::ChannelBinding;
 
-use super::environment::{invalid, keyword};
+use super::environment::{invalid, keyword, unread_service};
 use crate::backend::{
     Failure, Finding,
     common::{
@@ -32,8 +32,6 @@ const UNSUPPORTED: [(&str, &str, &str); 6] = [
     ("PGSSLSNI", "sslsni", "1"),
 ];
 
-const UNUSED_CA: &str = "the CA file is not used in this SSL mode";
-
 /// How connections are secured.
 #[derive(Clone, Debug)]
 pub(crate) struct Security {
@@ -51,8 +49,13 @@ impl Security {
     pub(super) fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
         refuse_unsupported(url)?;
         let (mut options, binding) = (ssl::options(url)?, channel_binding(url)?);
+        let has_service = keyword("PGSERVICE")?.is_some();
+        // The service may ask for verification.
+        if has_service && options.mode.or(options.least).is_none() {
+            return Err(unread_service());
+        }
         if options.is_ca_guessed && default_file("postgresql.key").is_some() {
-            (options.cert, options.is_lenient) = (options.ca.take(), false);
+            options.cert = options.ca.take();
         }
         let mut mode = options.mode_or(options.mode.map_or_else(default_mode, Ok)?);
         if binding == ChannelBinding::Require {
@@ -61,13 +64,10 @@ impl Security {
         let mut ca = options.ca.or_else(|| path_in("PGSSLROOTCERT"));
         if options.is_system || ca.as_ref().is_some_and(|it| it.as_os_str() == "system") {
             (mode, ca) = (Mode::VerifyFull, None);
-        } else if mode > Mode::Disable {
+        } else if mode > Mode::Require || mode == Mode::Require && !options.is_lenient {
             ca = ca.or_else(|| default_file("root.crt"));
         }
-        let exists = |it: &PathBuf| it.exists() || it.to_string_lossy().contains("-----BEGIN");
-        if mode == Mode::Require && !options.is_lenient && ca.as_ref().is_some_and(exists) {
-            mode = Mode::VerifyCa;
-        }
+        let mode = mode.with_ca(ca.as_ref());
         let list = path_in("PGSSLCRL").or_else(|| path_in("PGSSLCRLDIR"));
         if let Some(list) = list.or_else(|| default_file("root.crl"))
             && mode >= Mode::VerifyCa
@@ -82,7 +82,7 @@ impl Security {
         let key = options.key.or_else(|| path_in("PGSSLKEY"));
         let key = key.or_else(|| default_file("postgresql.key"));
         let mut this = Self::new(mode, [ca, cert, key]);
-        if keyword("PGSERVICE")?.is_some() {
+        if has_service {
             let finding = TLS.risk("PGSERVICE is set, and service files are not read");
             (this.findings).push(finding.with_fix("put the service's settings into the URL"));
         }
@@ -94,15 +94,13 @@ impl Security {
     }
 
     pub(super) fn new(mode: Mode, [ca, cert, key]: [Option<PathBuf>; 3]) -> Self {
-        let mut tls = Tls::default();
+        let (mode, mut tls) = (mode.with_ca(ca.as_ref()), Tls::default());
         tls.verify = match mode {
             Mode::VerifyCa if ca.is_some() => Verify::Chain,
             // Anybody can get a certificate from one of the system's roots, for a name of their own.
             Mode::VerifyCa | Mode::VerifyFull => Verify::Full,
             _ => Verify::None,
         };
-        let is_unused = ca.is_some() && tls.verify == Verify::None;
-        let unused = is_unused.then(|| TLS.risk(UNUSED_CA));
         (tls.ca, tls.key) = (ca, key.filter(|_| cert.is_some()));
         (tls.cert, tls.prefers_p256) = (cert, true);
         Self {
@@ -110,13 +108,8 @@ impl Security {
             binding: ChannelBinding::Disable,
             tls,
             is_cert_implied: false,
-            findings: unused.into_iter().collect(),
+            findings: Vec::new(),
         }
-    }
-
-    /// For a Unix socket, on which libpq ignores all TLS settings.
-    pub(super) fn excuse_unused_ca(&mut self) {
-        self.findings.retain(|it| it.seen != UNUSED_CA);
     }
 
     /// The TLS settings for one connection, from the current files.

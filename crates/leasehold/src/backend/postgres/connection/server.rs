@@ -56,8 +56,7 @@ impl Server {
         let endpoints = Endpoint::from_url(url)?;
         let has_hosts = (endpoints.iter()).all(|it| it.host.is_some() || it.address.is_some());
         if !has_hosts && environment::keyword("PGSERVICE")?.is_some() {
-            let failure = Failure::invalid("PGSERVICE is set, and service files are not supported");
-            return Err(failure.with_hint("name the host in the URL, or unset it"));
+            return Err(environment::unread_service());
         }
         let system_user = || whoami::username().unwrap_or_else(|_| "unknown".into());
         let shared = Self {
@@ -98,9 +97,6 @@ impl Server {
             }
             None => host.unwrap_or_else(|| position.default_host()),
         };
-        if self.is_socket() {
-            self.security.excuse_unused_ca();
-        }
         Ok(self)
     }
 

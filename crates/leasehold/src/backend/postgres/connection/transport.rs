@@ -98,7 +98,7 @@ impl Attempt<'_> {
             } else if server.security.mode >= Mode::Require {
                 let failure = Failure::new(ErrorKind::Denied, Sent::No, "the server has no TLS");
                 let hint = "set ssl = on in the server, or lower sslmode in the URL or PGSSLMODE; \
-                    PGSSLROOTCERT=system and PGCHANNELBINDING=require also demand TLS";
+                    sslrootcert, PGSSLROOTCERT and PGCHANNELBINDING=require also demand TLS";
                 return Err(failure.with_hint(hint).into());
             }
         }
