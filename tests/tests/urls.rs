@@ -130,6 +130,21 @@ fn an_empty_entry_in_a_host_list_is_never_this_machine() {
 }
 
 #[test]
+fn an_empty_host_is_refused_unless_it_is_the_idiom_of_a_driver() {
+    for url in servers("u:hidden@:7") {
+        assert_refused(&url, "no host");
+    }
+    accepted("postgres:///shop");
+    accepted("mysql://:7/shop?socket=/m.sock");
+    let lazy = |url: &str| leasehold::Client::builder().connect_lazy(url);
+    for driver in ["mysql", "postgresql"] {
+        lazy(&format!("jdbc:{driver}:///shop")).unwrap();
+        let error = lazy(&format!("jdbc:{driver}://:7/shop")).unwrap_err();
+        assert!(error.to_string().contains("no host"), "{error}");
+    }
+}
+
+#[test]
 fn options_and_hosts_follow_the_same_rules_on_every_scheme() {
     for url in all().filter(|it| !it.starts_with("file")) {
         for limit in ["connect_timeout=120", "connect_timeout=2min"] {
@@ -142,6 +157,7 @@ fn options_and_hosts_follow_the_same_rules_on_every_scheme() {
         assert_refused(&with(&url, "colour=hidden"), "colour");
         assert_refused(&with(&url, "connect_timeout=hidden"), "connect_timeout");
         assert_refused(&with(&url, "prefix=%ff"), "UTF-8");
+        assert_refused(&with(&url, "prefix='hidden'"), "quotes");
     }
     for host in [
         "h:0",

@@ -5,7 +5,10 @@ use std::{
     env,
 };
 
-use leasehold::backend::store_of;
+use leasehold::{
+    Error,
+    backend::{check_prefix_variable, store_of},
+};
 
 use crate::failure::{Failure, Result};
 
@@ -39,6 +42,14 @@ impl<'a> Environment<'a> {
             let hint = "set it, or pass a URL such as file: or redis://127.0.0.1:6379";
             Failure::new("invalid", "LEASEHOLD_URL is not set").with("hint", hint)
         })
+    }
+
+    pub(crate) fn prefix(&self) -> Result<Option<&'a str>> {
+        let prefix = self.get(PREFIX);
+        prefix
+            .map_or(Ok(()), check_prefix_variable)
+            .map_err(Error::from)?;
+        Ok(prefix)
     }
 
     pub(crate) fn token_base(&self) -> Result<Option<u64>> {

@@ -60,7 +60,7 @@ impl Host {
         let environment = Environment::parse(environment);
         let mut builder = builder(&given)?.variables(|it| environment.get(it).map(Into::into));
         if url.is_none() && !given.is_set("prefix") {
-            builder = set(builder, environment.get(PREFIX), ClientBuilder::prefix);
+            builder = set(builder, environment.prefix()?, ClientBuilder::prefix);
         }
         if url.is_none() && !given.is_set("token_base") {
             builder = set(

@@ -36,7 +36,12 @@ class OwnVariables(Case):
         leasehold.connect("memory:").close()
 
     def test_a_bad_variable_is_named(self):
-        for name, value in [("LEASEHOLD_TOKEN_BASE", "many"), ("LEASEHOLD_URL", "")]:
+        for name, value in [
+            ("LEASEHOLD_TOKEN_BASE", "many"),
+            ("LEASEHOLD_URL", ""),
+            ("LEASEHOLD_PREFIX", ""),
+            ("LEASEHOLD_PREFIX", "app:\r"),
+        ]:
             with mock.patch.dict(os.environ, {name: value}):
                 self.assertRaisesRegex(Invalid, name, leasehold.connect)
         self.assertRaisesRegex(TypeError, "LEASEHOLD_URL", leasehold.connect, None)

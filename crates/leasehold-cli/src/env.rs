@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use leasehold::{Guard, MultiGuard};
+use leasehold::{Error, Guard, MultiGuard, backend::check_prefix_variable};
 
 use crate::{exit::Problem, time::Wall};
 
@@ -76,7 +76,14 @@ pub(crate) fn url() -> Result<Option<String>, Problem> {
 ///
 /// The variable is set and cannot be used.
 pub(crate) fn prefix() -> Result<Option<String>, Problem> {
-    text(PREFIX)
+    let prefix = text(PREFIX)?;
+    prefix.as_deref().map_or(Ok(()), check_prefix)?;
+    Ok(prefix)
+}
+
+/// Refuses a value of [`PREFIX`] that is evidently a slip.
+pub(crate) fn check_prefix(value: &str) -> Result<(), Problem> {
+    Ok(check_prefix_variable(value).map_err(Error::from)?)
 }
 
 /// What is added to fencing tokens.

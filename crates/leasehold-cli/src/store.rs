@@ -73,7 +73,7 @@ impl Store {
         check_url(&url)?;
         let prefix = match &global.prefix {
             Some(prefix) => Some(prefix.clone()),
-            None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, reporter)),
+            None => env::prefix()?,
         };
         let mut builder = Client::builder()
             .caller_runtime()
@@ -285,17 +285,6 @@ pub(crate) fn check_url(url: &str) -> Result<(), Problem> {
         return Err(Problem::usage(message).hint("use file:PATH or redis://HOST:PORT"));
     }
     features::check(&shown)
-}
-
-/// An env file easily leaves a prefix empty, quoted or padded, which selects other locks.
-fn warn_if_odd(prefix: &str, reporter: &Reporter) {
-    if prefix.is_empty() || prefix.trim().trim_matches(['"', '\'', '\u{feff}']) != prefix {
-        let warning = format!(
-            "{} is {prefix:?} and is used literally; if that is intended, pass --prefix {prefix:?}",
-            env::PREFIX
-        );
-        reporter.say(Level::Warning, warning);
-    }
 }
 
 /// For people: where it is, and under which prefix names are looked for.

@@ -79,8 +79,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `Invalid` when `LEASEHOLD_URL` is unset or empty, or `LEASEHOLD_TOKEN_BASE` is not a number;
-    /// otherwise as [`ClientBuilder::connect`].
+    /// `Invalid` when `LEASEHOLD_URL` is unset or empty, `LEASEHOLD_PREFIX` is empty or padded, or
+    /// `LEASEHOLD_TOKEN_BASE` is not a number; otherwise as [`ClientBuilder::connect`].
     ///
     /// # Cancel safety
     ///
@@ -92,7 +92,10 @@ impl Client {
                 .with_hint("set it to the store, for example file: or redis://127.0.0.1:6379"));
         }
         let builder = match std::env::var("LEASEHOLD_PREFIX") {
-            Ok(prefix) => Self::builder().prefix(prefix),
+            Ok(prefix) => {
+                crate::backend::check_prefix_variable(&prefix)?;
+                Self::builder().prefix(prefix)
+            }
             Err(_) => Self::builder(),
         };
         let builder = match std::env::var("LEASEHOLD_TOKEN_BASE") {

@@ -19,10 +19,10 @@ use crate::{
             address::Parts,
             files,
             password::Password,
+            prefix,
             setters::TIMEOUT,
             tls,
             url::{Url, split, unencoded},
-            warnings,
         },
         memory::Memory,
     },
@@ -92,17 +92,6 @@ pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
     let url = split(url)?;
     let connecting = prepare(&url, &options)?;
-    let acknowledged = warnings::Acknowledged::from_url(&mut Url::new(url.clone()))?;
-    for warning in warnings::of(url.url)
-        .iter()
-        .filter(|it| !acknowledged.covers(it))
-    {
-        // For libpq, a URL without a host is the usual way to reach the local server.
-        match url.scheme.starts_with("postgres") {
-            true => warnings::advise(warning.to_string()),
-            false => warnings::log_once(warning.to_string()),
-        }
-    }
     connecting.await.map_err(|error| explained(error, &url))
 }
 
@@ -130,6 +119,7 @@ fn prepare(parts: &Parts<'_>, options: &Options) -> Result<Connecting> {
     if !matches!(&**scheme, "file" | "memory" | "redis") {
         files::check_variables("SSL_CERT_FILE")?;
     }
+    prefix::check("the prefix", options.prefix.as_deref().unwrap_or_default())?;
     macro_rules! store {
         ($feature:literal, $store:ident::$type:ident $(, $check:ident)?) => {
             store!(

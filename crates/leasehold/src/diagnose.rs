@@ -7,11 +7,11 @@ use leasehold_core::{Attempt, HolderKind, Owner, Released, Renewal, Renewed, Req
 use crate::{
     Guard, Lock,
     backend::{
-        common::{duration::rounded, warnings},
+        common::duration::rounded,
         health::{Check, Finding},
     },
     client::Client,
-    error::{Error, ErrorKind, Result},
+    error::{Error, Result},
     scan::Listing,
 };
 
@@ -115,8 +115,6 @@ impl Client {
             Ok(findings) => findings,
             Err(error) => vec![unread(STORE, &error)],
         };
-        let url = self.driver().shared.settings.store.as_deref();
-        findings.extend(url.into_iter().flat_map(warnings::of));
         findings.push(leftovers(self).await);
         // Latency can be acknowledged, but not a lock that fails the trial.
         let optional = ["speed", "job records", "run markers"];

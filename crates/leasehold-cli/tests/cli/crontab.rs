@@ -184,6 +184,18 @@ fn the_store_is_required_and_has_one_value_and_its_password_is_never_printed() {
         (&format!("export {url}"), "", None, "line 1"),
         ("LEASEHOLD_URL=memory:", "", None, "memory:"),
         (
+            &format!("{url}\nLEASEHOLD_PREFIX="),
+            "",
+            None,
+            "is set and empty",
+        ),
+        (
+            &format!("{url}\nLEASEHOLD_PREFIX='a '"),
+            "",
+            None,
+            "white space",
+        ),
+        (
             "LEASEHOLD_URL=redlock://:secret@127.0.0.1:1,127.0.0.1:2,127.0.0.1:3",
             "",
             None,

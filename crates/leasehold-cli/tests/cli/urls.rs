@@ -7,31 +7,32 @@ use leasehold_testkit::servers::{redis::RedisServer, refusing_address};
 use super::kit::{Store, finish};
 
 #[test]
-fn a_line_ending_selects_no_other_file_and_an_odd_prefix_gets_a_warning() {
+fn a_line_ending_selects_no_other_file() {
     let store = Store::new();
     assert_eq!(store.ask(["acquire", "j", "--ttl", "5 min"]).code(), 0);
     assert!(Store::at(&format!("{}\r", store.url())).is_held("j"));
-    for (prefix, is_odd) in [("", true), ("\"a\"", true), ("a ", true), ("a", false)] {
-        let said = finish(store.command(["list"]).env("LEASEHOLD_PREFIX", prefix));
-        assert_eq!(said.stderr.contains("pass --prefix"), is_odd, "{said:?}");
-    }
     assert_eq!(Store::at("MEMORY:\r").ask(["list"]).code(), 2);
 }
 
 #[test]
-#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
-fn an_empty_host_is_reported() {
-    let server = RedisServer::start();
-    for (host, count) in [("", 1), ("127.0.0.1", 0)] {
-        let store = Store::at(&format!("redis://{host}:{}", server.address().port()));
-        let (ran, examined) = (store.ask(["run", "j", "--", "true"]), store.ask(["doctor"]));
-        assert_eq!(ran.code(), 0, "{ran:?}");
-        for text in [ran.stderr, examined.stdout] {
+fn an_empty_or_padded_prefix_is_refused_unless_it_is_explicit() {
+    let store = Store::new();
+    for (prefix, as_variable, as_option) in [
+        ("", "is set and empty", ""),
+        ("\"a\"", "quotes", "quotes"),
+        ("a ", "white space", "white space"),
+        ("a\r", "white space", "white space"),
+        ("a b", "", ""),
+    ] {
+        let variable = finish(store.command(["list"]).env("LEASEHOLD_PREFIX", prefix));
+        let option = store.ask(["list", "--prefix", prefix]);
+        for (said, cause) in [(variable, as_variable), (option, as_option)] {
             assert_eq!(
-                text.matches("this machine, 127.0.0.1").count(),
-                count,
-                "{text}"
+                said.code(),
+                if cause.is_empty() { 0 } else { 2 },
+                "{said:?}"
             );
+            assert!(said.stderr.contains(cause), "{said:?}");
         }
     }
 }

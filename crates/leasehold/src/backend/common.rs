@@ -31,6 +31,7 @@ pub(crate) mod jdbc;
 pub(crate) mod listeners;
 pub(crate) mod net;
 pub(crate) mod password;
+pub(crate) mod prefix;
 pub(crate) mod refusals;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]

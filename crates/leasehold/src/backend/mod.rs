@@ -36,7 +36,9 @@ pub(crate) use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    common::{activity::Activity, address::store_of, files::read_secret},
+    common::{
+        activity::Activity, address::store_of, files::read_secret, prefix::check_prefix_variable,
+    },
     failure::Cause,
     hand_off::HandOff,
 };

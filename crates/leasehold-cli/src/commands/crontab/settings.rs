@@ -86,6 +86,12 @@ impl Settings {
             on_failure: on_failure.filter(|it| !it.is_empty()),
             lacks_password: false,
         };
+        // `--prefix ''` is explicit.
+        if let Some(prefix) = settings.get(env::PREFIX)
+            && global.prefix.as_deref() != Some("")
+        {
+            env::check_prefix(&prefix)?;
+        }
         if let Some(url) = settings.get(env::URL) {
             store::check_url(&url)?;
             settings.lacks_password = needs_password(&url)?

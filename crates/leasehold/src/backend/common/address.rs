@@ -91,12 +91,6 @@ pub(crate) fn trimmed(url: &str) -> &str {
     inside('"').or(inside('\'')).map_or(url, str::trim)
 }
 
-/// The keyword in an environment variable, trimmed and in lower case.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    let value = trimmed(&std::env::var(name).ok()?).to_ascii_lowercase();
-    Some(value).filter(|it| !it.is_empty())
-}
-
 /// The parts of a URL, still percent-encoded. Any string can be split.
 #[derive(Clone)]
 pub(crate) struct Parts<'a> {

@@ -65,7 +65,7 @@ macro_rules! config {
                 self.connect_timeout = url.connect_timeout()?.unwrap_or(self.connect_timeout);
                 self.idle_timeout = url.idle_timeout()?;
                 self.acknowledged = $crate::backend::common::warnings::Acknowledged::from_url(url)?;
-                url.take("prefix")?.iter().try_fold(self, |it, prefix| it.with_prefix(prefix))
+                url.prefix()?.iter().try_fold(self, |it, prefix| it.with_prefix(prefix))
             }
 
             /// The same for a store that is being opened, which shares no activity with others.

@@ -10,6 +10,7 @@ use super::{
     address::{self, Parts, entries, host_and_port, is_in, is_secret},
     duration::{parse_duration, parse_seconds},
     password::Password,
+    prefix,
 };
 use crate::backend::{Cause, Failure};
 
@@ -70,8 +71,14 @@ impl<'a> Url<'a> {
     /// At least one host, each with its own port or else `port`.
     pub(crate) fn hosts(&self, port: u16) -> Result<Vec<(&'a str, u16)>, Failure> {
         let is_odd = |c: char| c.is_control() || c.is_whitespace() || "%${}<>;\"()=".contains(c);
+        let is_socket =
+            |&(key, path): &(_, &str)| is_in("socket unix_socket", key) && !path.is_empty();
+        // A socket needs no host, and `jdbc:mysql:///shop` is how the drivers spell this machine.
+        let is_local = self.options.iter().any(is_socket)
+            || self.parts.is_jdbc() && self.parts.nodes[0].hosts.is_empty();
         let host = |entry| match host_and_port(entry) {
-            Some(("", own)) => Ok(("127.0.0.1", own.unwrap_or(port))),
+            Some(("", own)) if is_local => Ok(("localhost", own.unwrap_or(port))),
+            Some(("", _)) => Err(empty_host()),
             Some((host, own)) if !host.contains(is_odd) => Ok((host, own.unwrap_or(port))),
             _ => Err(invalid_host()),
         };
@@ -143,6 +150,13 @@ impl<'a> Url<'a> {
         let fits = |span: &Duration| (least..=86_400_000).contains(&span.as_millis());
         let expected = format!("a duration from {least}ms to 24h, such as 30s");
         self.parsed(name, &expected, |it| parse_duration(it).ok().filter(fits))
+    }
+
+    /// Takes `prefix`. White space and quotes around it count as intended if they are encoded.
+    pub(crate) fn prefix(&mut self) -> Result<Option<String>, Failure> {
+        let given = self.take_all("prefix").pop();
+        let read = |it| prefix::check("the URL option prefix", it).and_then(|()| decoded(it));
+        given.map(read).transpose()
     }
 
     /// Takes `idle_timeout`, where a bare number is seconds.
@@ -241,6 +255,12 @@ pub(crate) fn check_login(
             .with_cause(Cause::MissingPassword)),
         _ => Ok(()),
     }
+}
+
+/// An unset variable leaves a host empty. If that meant this machine, hosts would share no locks.
+pub(crate) fn empty_host() -> Failure {
+    Failure::invalid("the URL has no host")
+        .with_hint("check for an unset variable; for a server on this machine, write localhost")
 }
 
 pub(crate) fn invalid_host() -> Failure {

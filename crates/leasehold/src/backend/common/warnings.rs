@@ -1,4 +1,4 @@
-//! What is risky about a valid URL: logged on connect, and reported by `doctor`.
+//! Warnings about settings, and the URL option that acknowledges them.
 
 use std::{
     collections::BTreeSet,
@@ -6,20 +6,12 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{
-    address::{Parts, entries, is_in, options, variable},
-    url::{Url, decoded},
-};
+use super::url::{Url, decoded};
 use crate::backend::{
     Failure, Finding,
     health::{Check, Verdict},
 };
 
-const HOST: Check = Check::new(
-    "host",
-    "each machine locks in a store of its own",
-    "name the host in the URL; is a variable unset?",
-);
 pub(crate) const TLS: Check = Check::new(
     "tls",
     "a security setting is not enforced",
@@ -97,27 +89,6 @@ impl Acknowledged {
             findings.push(ACKNOWLEDGE.unknown(format!("matches no finding: {unused:?}")));
         }
     }
-}
-
-pub(crate) fn of(url: &str) -> Vec<Finding> {
-    let parts = Parts::of(url);
-    let option = |names| {
-        let last = options(parts.query).filter(|it| is_in(names, it.0)).last();
-        last.map(|it| it.1.to_ascii_lowercase())
-            .filter(|it| !it.is_empty())
-    };
-    let libpq = |name| variable(name).filter(|_| parts.scheme.starts_with("postgres"));
-    let is_path = ["file", "kubernetes", "unix", "socket"]
-        .iter()
-        .any(|it| parts.scheme.ends_with(it));
-    let elsewhere = option("host hostaddr socket unix_socket");
-    let elsewhere = elsewhere.or(libpq("PGHOST")).or(libpq("PGHOSTADDR"));
-    let mut hosts = parts.nodes.iter().flat_map(|node| entries(node.hosts));
-    let mut findings = Vec::new();
-    if !is_path && elsewhere.is_none() && hosts.any(|it| it.is_empty() || it.starts_with(':')) {
-        findings.push(HOST.risk("an empty host in the URL means this machine, 127.0.0.1"));
-    }
-    findings
 }
 
 /// Logs `warning` once in this process, however often connecting is retried.

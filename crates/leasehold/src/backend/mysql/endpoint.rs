@@ -50,13 +50,9 @@ pub(super) enum KeySource {
 impl Endpoint {
     pub(super) fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
         let form = "mysql://USER@HOST:PORT/DATABASE";
-        let [(mut host, port)] = url.hosts(DEFAULT_PORT)?[..] else {
+        let [(host, port)] = url.hosts(DEFAULT_PORT)?[..] else {
             return Err(malformed("has several hosts", form));
         };
-        if url.parts.nodes[0].hosts.is_empty() {
-            // It may stand for `::1` too.
-            host = "localhost";
-        }
         let database = decoded(url.path().trim_start_matches('/').trim_ascii_end())?;
         if database.is_empty() {
             return Err(malformed("has no database", form));

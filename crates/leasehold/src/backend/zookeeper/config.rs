@@ -59,9 +59,6 @@ impl Config {
     /// holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
         Url::read(url, "zookeeper zookeepers", |url| {
-            if url.parts.nodes[0].hosts.trim_matches([',', ' ']).is_empty() {
-                return Err(malformed("has no host", "zookeeper://HOST:PORT,HOST:PORT"));
-            }
             let mut config = Self::new(url.addresses(2181)?.join(","));
             let (username, password) = url.login()?;
             if username

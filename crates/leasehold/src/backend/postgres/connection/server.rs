@@ -1,6 +1,6 @@
 //! The address and login of each server, from a URL.
 
-use std::{fmt, net::IpAddr};
+use std::{env, fmt, net::IpAddr};
 
 use super::{
     Security,
@@ -13,7 +13,7 @@ use crate::backend::{
         address::{entries, host_and_port},
         files::Retained,
         net,
-        url::{Url, decoded, form_decoded, invalid_host},
+        url::{Url, decoded, empty_host, form_decoded, invalid_host},
     },
 };
 
@@ -53,6 +53,10 @@ impl Server {
             .map(form_decoded);
         let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
         let options = options.map(|it| form_decoded(&it.join(" ")));
+        // As in libpq, `postgres:///shop` means the local server, but an empty host is a slip.
+        let is_local = url.parts.nodes[0].hosts.is_empty()
+            && !url.options.iter().any(|it| it.0.starts_with("host"))
+            && env::var_os("PGHOST").is_none();
         let endpoints = Endpoint::from_url(url)?;
         let has_hosts = (endpoints.iter()).all(|it| it.host.is_some() || it.address.is_some());
         if !has_hosts && environment::keyword("PGSERVICE")?.is_some() {
@@ -72,12 +76,17 @@ impl Server {
             security,
         };
         let count = endpoints.len();
-        let server = |(index, it)| shared.clone().at(it, Position { index, count });
+        let server = |(index, it)| shared.clone().at(it, Position { index, count }, is_local);
         endpoints.into_iter().enumerate().map(server).collect()
     }
 
-    /// At `endpoint`, which the environment completes.
-    fn at(mut self, endpoint: Endpoint, position: Position) -> Result<Self, Failure> {
+    /// At `endpoint`, which the environment completes. `is_local`: nothing tries to name a host.
+    fn at(
+        mut self,
+        endpoint: Endpoint,
+        position: Position,
+        is_local: bool,
+    ) -> Result<Self, Failure> {
         let is_socket = |host: &String| host.starts_with('/');
         self.port = endpoint.port.map_or_else(|| position.port(), Ok)?;
         self.address = match endpoint.address {
@@ -95,7 +104,11 @@ impl Server {
             Some(address) => {
                 (host.filter(|it| !is_socket(it))).unwrap_or_else(|| address.to_string())
             }
-            None => host.unwrap_or_else(|| position.default_host()),
+            None if is_local => position.default_host(),
+            None => host.ok_or_else(|| {
+                empty_host()
+                    .with_hint("check the URL and PGHOST for an unset variable, or write localhost")
+            })?,
         };
         Ok(self)
     }
