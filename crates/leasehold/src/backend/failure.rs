@@ -32,6 +32,8 @@ pub enum Cause {
     OutOfMemory,
     /// The server is a replica, or read-only.
     ReadOnly,
+    /// PostgreSQL has its lock table in the other default schema.
+    TableElsewhere,
     /// The file store cannot use its file, and another file may work.
     UnusableFile,
 }

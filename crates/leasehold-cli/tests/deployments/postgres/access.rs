@@ -21,15 +21,15 @@ fn a_second_lock_table_is_reported() {
     let server = server(&[]);
     server.sql("GRANT CREATE ON SCHEMA public TO app");
     let url = url(&[server.address()]);
-    let prisma = format!("{url}?schema=public");
-    token(&prisma, "invoice");
-    assert_eq!(doctor(&prisma).warnings(), [""; 0]);
-    let output = leasehold(&url, "run invoice -- true");
+    let [public, own] = ["public", "leasehold"].map(|it| format!("{url}?leasehold_schema={it}"));
+    token(&public, "invoice");
+    assert_eq!(doctor(&public).warnings(), [""; 0]);
+    let output = leasehold(&own, "run invoice -- true");
     assert!(stderr(&output).contains("public has a lock"), "{output:?}");
-    assert_eq!(doctor(&prisma).warnings(), ["risk: schema"]);
+    assert_eq!(doctor(&public).warnings(), ["risk: schema"]);
     // The two default schemas are also reported to a role that can use only one.
     server.sql("ALTER TABLE leasehold.locks OWNER TO postgres");
-    assert_eq!(doctor(&prisma).warnings(), ["risk: schema"]);
+    assert_eq!(doctor(&public).warnings(), ["risk: schema"]);
 }
 
 #[test]

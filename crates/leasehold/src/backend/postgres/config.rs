@@ -21,6 +21,9 @@ const IGNORED: &str = "channel_binding= client_encoding connection_limit fallbac
     ssl_min_protocol_version=tlsv1.2 sslnegotiation=postgres sslsni=1 statement-cache-capacity \
     statement_cache_size supa target_session_attrs tcp_user_timeout";
 
+/// The schema in Prisma's default URL.
+pub(super) const PUBLIC: &str = "public";
+
 /// Reads the current settings of an application's pool.
 type PoolSettings = Arc<dyn Fn() -> Server + RefUnwindSafe + Send + Sync>;
 
@@ -36,6 +39,8 @@ config! {
     optional {
         pool: Option<PoolSettings> = None,
         schema: String = Self::SCHEMA.into(),
+        /// Nobody has chosen the schema, so the lock table may be in the other default one.
+        is_schema_implied: bool = true,
         prefix: String = String::new(),
         machine: Option<String> = None,
     }
@@ -54,7 +59,8 @@ impl Config {
     /// What it leaves out is taken from the environment, as by `psql` (`PGPASSWORD`, `PGSSLMODE`,
     /// `~/.pgpass` ...). Options behind a `?`: `prefix`, and those of the connection, such as
     /// `sslmode` and `sslrootcert`. The schema is the first of the option `leasehold_schema`, the
-    /// variable `LEASEHOLD_SCHEMA` and the option `schema`, which Prisma uses too.
+    /// variable `LEASEHOLD_SCHEMA` and the option `schema`, which Prisma uses too. Without any, or
+    /// with only Prisma's `schema=public`, it is whichever of `leasehold` and `public` has the table.
     ///
     /// # Errors
     ///
@@ -63,9 +69,8 @@ impl Config {
         Url::read(url, "postgres postgresql", |url| {
             url.ignore(IGNORED);
             let shared = url.take("schema")?;
-            let schema = (url.take("leasehold_schema")?)
-                .or_else(environment::schema)
-                .or(shared);
+            let own = url.take("leasehold_schema")?.or_else(environment::schema);
+            let is_implied = own.is_none() && shared.as_ref().is_none_or(|it| it == PUBLIC);
             let has_timeout = url
                 .options
                 .iter()
@@ -77,8 +82,21 @@ impl Config {
             {
                 config.connect_timeout = timeout;
             }
-            config.with_schema(schema.as_deref().unwrap_or(Self::SCHEMA))
+            config = config.with_schema(own.or(shared).as_deref().unwrap_or(Self::SCHEMA))?;
+            config.is_schema_implied = is_implied;
+            Ok(config)
         })
+    }
+
+    /// The other default schema, if nobody has chosen one. Clients with Prisma's URL and with the
+    /// plain one must share their locks.
+    pub(super) fn other_schema(&self) -> Option<&'static str> {
+        let other = if self.schema == PUBLIC {
+            Self::SCHEMA
+        } else {
+            PUBLIC
+        };
+        self.is_schema_implied.then_some(other)
     }
 
     /// The current settings for one of the servers.
@@ -96,15 +114,8 @@ impl Config {
     /// [`Invalid`](crate::ErrorKind::Invalid): not 1 to 63 of `a-z`, `0-9` and `_`, beginning with
     /// a letter.
     pub fn with_schema(mut self, schema: &str) -> Result<Self, Failure> {
-        let begins = schema.starts_with(|c: char| c.is_ascii_lowercase());
-        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-        if !begins || !schema.chars().all(is_plain) || schema.len() > 63 {
-            return Err(Failure::invalid(
-                "the schema is not 1 to 63 of a-z, 0-9 and _, beginning with a letter",
-            )
-            .with_hint("choose another with LEASEHOLD_SCHEMA or ?leasehold_schema=NAME"));
-        }
-        self.schema = schema.into();
+        check_schema(schema)?;
+        (self.schema, self.is_schema_implied) = (schema.into(), false);
         Ok(self)
     }
 
@@ -122,6 +133,18 @@ impl Config {
     }
 
     setters!(machine password);
+}
+
+pub(super) fn check_schema(schema: &str) -> Result<(), Failure> {
+    let begins = schema.starts_with(|c: char| c.is_ascii_lowercase());
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    if begins && schema.chars().all(is_plain) && schema.len() <= 63 {
+        return Ok(());
+    }
+    Err(
+        Failure::invalid("the schema is not 1 to 63 of a-z, 0-9 and _, beginning with a letter")
+            .with_hint("choose another with LEASEHOLD_SCHEMA or ?leasehold_schema=NAME"),
+    )
 }
 
 /// The address, without user and password.

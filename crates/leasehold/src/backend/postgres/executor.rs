@@ -160,6 +160,10 @@ impl Executor {
             Some(server) => server,
             None => schema::prepare(connection, &self.config, &begin).await?,
         };
+        // A client that holds locks keeps them, and only warns of a table that has appeared since.
+        if server.has_other_table && !self.has_connected {
+            return Err(schema::two_tables().into());
+        }
         let may_be_stalled = mem::replace(&mut self.has_connected, true) || server.awaits_standbys;
         self.is_stalled = may_be_stalled && backlog::is_stalled(connection).await?;
         self.durability = server.durability;

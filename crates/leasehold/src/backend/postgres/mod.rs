@@ -64,8 +64,7 @@ impl Postgres {
     ///
     /// Safe: the connection is closed. The table may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let schema = config.schema.clone();
-        let config = config.with_schema(&schema)?;
+        config::check_schema(&config.schema)?;
         for finding in &config.server(0).security.findings {
             if !config.acknowledged.covers(finding) {
                 warnings::advise(finding.to_string());
@@ -76,9 +75,9 @@ impl Postgres {
 
     async fn open(config: Config) -> Result<Self, Failure> {
         let (orders, received) = mpsc::unbounded_channel();
-        let (settings, config) = (config.settings(), Arc::new(config));
-        let session = session::Session::open(Arc::clone(&config), received).await?;
-        let table = Table::new(config, orders, session.bounds(), session.hints());
+        let settings = config.settings();
+        let session = session::Session::open(Arc::new(config), received).await?;
+        let table = Table::new(session.config(), orders, session.bounds(), session.hints());
         spawn(session.run());
         Ok(Self::new(table, settings))
     }

@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 
 use super::{
-    config::Config,
+    config::{Config, PUBLIC},
     connection::{Connection, Row, last},
     failure::{self, Error, Remedy},
     health::{self, IS_NEON},
-    sequence::NOW,
+    sequence::{LOCK_CLASS, NOW},
 };
 use crate::{
     backend::{
-        Failure, Finding, Sent,
+        Cause, Failure, Finding, Sent,
         common::{
             sql::{self, Defect, Severity},
             text::one_line,
@@ -24,15 +24,13 @@ use crate::{
 const SCHEMA: Check = Check::new(
     "schema",
     "clients that use different lock tables do not exclude each other",
-    "give clients that share locks the same LEASEHOLD_SCHEMA, which overrides the ?schema=public \
-     of Prisma's URLs; give an unrelated application a role and schema of its own, or the same \
-     schema and another ?prefix=",
+    "give clients that share locks the same LEASEHOLD_SCHEMA; give an unrelated application a role \
+     and schema of its own, or the same schema and another ?prefix=",
 );
 
 const SHARED_SCHEMA: Check = Check::new(
     "shared schema",
-    "a migration tool may drop the lock table, and a client without this schema in its URL uses \
-     another one; either allows two holders",
+    "a migration tool may drop the lock table, which allows two holders",
     "stop every client, wait until no lock or minimum hold is left and every cron job's deadline \
      has passed, drop the view who, the table locks and the sequence numbers, and start them all \
      with LEASEHOLD_SCHEMA=leasehold, which overrides the ?schema=public of Prisma's URLs",
@@ -50,6 +48,8 @@ pub(super) struct Prepared {
     /// The `synchronous_commit` for grants.
     pub(super) durability: &'static str,
     pub(super) privileges: Privileges,
+    /// The [other schema](Config::other_schema) has a lock table too.
+    pub(super) has_other_table: bool,
 }
 
 /// What the user may do beyond reading the table and drawing numbers.
@@ -193,7 +193,7 @@ pub(super) fn neighbours(schema: &str, tag: i64) -> String {
 pub(super) fn examine_neighbours(schema: &str, neighbours: &Row) -> Option<Finding> {
     let table = one_line(neighbours.text(1));
     let seen = match (schema, &*table) {
-        ("public", "") => "the lock table is in the schema public".to_owned(),
+        (PUBLIC, "") => "the lock table is in the schema public".to_owned(),
         (Config::SCHEMA, _) | (_, "") => return None,
         _ => format!("the lock table is beside {table} in the schema {schema}"),
     };
@@ -208,7 +208,7 @@ pub(super) async fn prepare(
     begin: &str,
 ) -> Result<Prepared, Error> {
     let schema = &config.schema;
-    let look = check_query(schema, &definition(schema, 0));
+    let look = check_query(config, &definition(schema, 0));
     let mut refusal = Failure::unavailable(format!("the table {schema}.locks keeps disappearing"));
     // Of several that make it at the same time, one does, and the others see it then.
     for _ in 0..3 {
@@ -226,7 +226,15 @@ pub(super) async fn prepare(
         let create = create
             .replace("{schema}", schema)
             .replace("{start}", &server.number::<i64>(3)?.to_string());
-        match connection.query(&format!("{begin}{create}")).await {
+        // Clients with the two default schemas take turns, and the later one fails here.
+        let guard = match config.other_schema() {
+            Some(_) => format!(
+                "SELECT pg_advisory_xact_lock({LOCK_CLASS}, 0); SELECT 1 / (NOT {})::int; ",
+                has_other_table(config)
+            ),
+            None => String::new(),
+        };
+        match connection.query(&format!("{begin}{guard}{create}")).await {
             Err(error) if error.remedy == Remedy::Reconnect || error.is_any(&["55P03"]) => {
                 return Err(error);
             }
@@ -241,7 +249,7 @@ pub(super) async fn prepare(
 pub(super) const HAS_PASSED: &str = "current_setting('leasehold.passed', true) = 'true'";
 
 /// The query for [`evaluate`], which also sets [`HAS_PASSED`].
-pub(super) fn recorded_check(schema: &str) -> String {
+pub(super) fn recorded_check(config: &Config) -> String {
     let mut columns = String::from("tag, login, writes, advances, schemas");
     let mut passes = String::from("writes AND advances");
     for (at, rule) in RULES.iter().enumerate() {
@@ -255,19 +263,42 @@ pub(super) fn recorded_check(schema: &str) -> String {
         "SELECT *, set_config('leasehold.passed', \
          ({passes} AND NOT current_setting('transaction_read_only')::bool)::text, true) \
          FROM ({} OFFSET 0) AS it ({columns})",
-        definition(schema, 0)
+        definition(&config.schema, 0)
     );
-    check_query(schema, &recorded)
+    check_query(config, &recorded)
 }
 
 /// Follows the row of `definition` with one about the server.
-fn check_query(schema: &str, definition: &str) -> String {
+fn check_query(config: &Config, definition: &str) -> String {
+    let (schema, has_other_table) = (&config.schema, has_other_table(config));
     format!(
         "{definition}; SELECT current_setting('transaction_read_only')::bool, \
          current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
          host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
          current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
-         host(inet_client_addr()), inet_client_port(), {IS_NEON}"
+         host(inet_client_addr()), inet_client_port(), {IS_NEON}, {has_other_table}"
+    )
+}
+
+/// Whether the [other schema](Config::other_schema) has a lock table. It needs no permission.
+fn has_other_table(config: &Config) -> String {
+    let Some(other) = config.other_schema() else {
+        return "false".into();
+    };
+    format!(
+        "((SELECT count(*) FROM pg_class WHERE (relname, relkind) IN (('locks', 'r'), ('numbers', 'S')) \
+         AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = '{other}')) = 2)"
+    )
+}
+
+/// Both default schemas have a lock table, and nobody has chosen one.
+pub(super) fn two_tables() -> Failure {
+    let message = "there are two lock tables, leasehold.locks and public.locks, whose clients do \
+                   not exclude each other";
+    Failure::invalid(message).with_hint(
+        "choose one with LEASEHOLD_SCHEMA=leasehold or LEASEHOLD_SCHEMA=public, the same for all \
+         clients that share locks; then drop the other schema's view who, table locks and \
+         sequence numbers",
     )
 }
 
@@ -281,6 +312,11 @@ pub(super) fn evaluate(
         return Err(failure::read_only());
     }
     let [definition, server] = rows else {
+        if last(rows)?.is(11) {
+            let message = format!("the lock table has left the schema {}", config.schema);
+            let failure = Failure::invalid(message).with_hint("restart this client");
+            return Err(failure.with_cause(Cause::TableElsewhere));
+        }
         return Ok(None);
     };
     config
@@ -306,6 +342,7 @@ fn prepared(connection: &Connection, definition: &Row, server: &Row) -> Prepared
         is_direct,
         is_exclusive: is_direct && (connection.ends).is_some_and(|it| address(8) == Some(it[0])),
         awaits_standbys: server.is(6),
+        has_other_table: server.is(11),
         durability: match server.text(7) {
             "remote_apply" => "remote_apply",
             _ => "on",

@@ -43,7 +43,7 @@ pub(super) const EPOCH: &str = "~epoch";
 pub(super) const GAP: i64 = Margins::SHIPPED.gap.cast_signed();
 
 /// The first key of the advisory lock, "leas" in ASCII. The second is the sequence's OID.
-const LOCK_CLASS: i32 = 0x6c65_6173;
+pub(super) const LOCK_CLASS: i32 = 0x6c65_6173;
 
 /// Changes with a promotion, a point-in-time recovery, and a move to another cluster.
 const TIMELINE: &str = "(SELECT system_identifier FROM pg_control_system()) || '/' \
@@ -194,7 +194,7 @@ impl Sequence {
             format!(
                 "SET LOCAL transaction_isolation = 'read committed'; {}; \
                  {begin}DO {block}; FETCH epoch; FETCH state",
-                schema::recorded_check(&config.schema)
+                schema::recorded_check(config)
             )
         };
         let rows = match self.query_with_timeline(connection, config, sql).await {

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Failure,
+        Cause, ClientId, Failure,
         hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
@@ -107,8 +107,26 @@ impl Session {
             hints: Arc::default(),
             is_listening: false,
         };
-        session.connection = Some(catch_panic(session.reconnect()).await??);
+        session.connection = Some(catch_panic(session.connect()).await??);
         Ok(session)
+    }
+
+    /// The first connection, which settles an implied schema for the life of the client.
+    async fn connect(&mut self) -> Result<Box<Connection>, Failure> {
+        let (server, mut connection) = hosts::dial(&self.config, self.id).await?;
+        let mut started = self.executor.start(&mut connection).await;
+        if let (Err(failure), Some(other)) = (&started, self.config.other_schema())
+            && failure.is_caused_by(Cause::TableElsewhere)
+        {
+            Arc::make_mut(&mut self.config).schema = other.into();
+            self.executor = Executor::new(self.config());
+            started = self.executor.start(&mut connection).await;
+        }
+        self.adopt(server, connection, started?).await
+    }
+
+    pub(super) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.config)
     }
 
     pub(super) fn bounds(&self) -> Arc<Bounds> {
@@ -273,12 +291,22 @@ impl Session {
     }
 
     async fn reconnect(&mut self) -> Result<Box<Connection>, Failure> {
-        let (server, connection) = match self.replacement.take() {
+        let (server, mut connection) = match self.replacement.take() {
             Some(replacement) => replacement,
             None => hosts::dial(&self.config, self.id).await?,
         };
-        let mut connection = Box::new(connection);
         let is_direct = self.executor.start(&mut connection).await?;
+        self.adopt(server, connection, is_direct).await
+    }
+
+    /// Takes a connection into use that the executor has started.
+    async fn adopt(
+        &mut self,
+        server: usize,
+        connection: Connection,
+        is_direct: bool,
+    ) -> Result<Box<Connection>, Failure> {
+        let mut connection = Box::new(connection);
         for channel in self.listeners.keys() {
             connection.defer_listen(channel);
         }

@@ -11,6 +11,7 @@ use super::*;
 
 mod claims;
 mod fleet;
+mod schemas;
 mod startup;
 mod tokens;
 

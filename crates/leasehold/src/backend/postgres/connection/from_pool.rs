@@ -23,7 +23,9 @@ impl Config {
         let pool = AssertUnwindSafe(pool.clone());
         config.pool = Some(Arc::new(move || Server::from_pool(&pool.connect_options())));
         // `Postgres::connect` validates it.
-        config.schema = environment::schema().unwrap_or(config.schema);
+        if let Some(schema) = environment::schema() {
+            (config.schema, config.is_schema_implied) = (schema, false);
+        }
         config
     }
 }
