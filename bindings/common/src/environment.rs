@@ -15,7 +15,7 @@ use crate::failure::{Failure, Result};
 #[cfg(feature = "bucket")]
 mod bucket;
 
-pub(crate) const PREFIX: &str = "LEASEHOLD_PREFIX";
+const PREFIX: &str = "LEASEHOLD_PREFIX";
 const TOKEN_BASE: &str = "LEASEHOLD_TOKEN_BASE";
 
 /// `os.environ` or `process.env`. In workers, Jest and Bun it is a copy, and changes to it never

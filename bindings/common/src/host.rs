@@ -9,7 +9,7 @@ use crate::{
     background,
     call::{Call, Output},
     client::{Callbacks, Client, Connection},
-    environment::{Environment, PREFIX},
+    environment::Environment,
     failure::Result,
     feed::Feed,
     fork::{ProcessLocal, lock},

@@ -46,8 +46,8 @@ impl Store {
     /// # Errors
     ///
     /// They cannot be used.
-    pub(crate) fn find(global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
-        let store = Self::configure(global, reporter)?;
+    pub(crate) fn find(global: &Global) -> Result<Self, Problem> {
+        let store = Self::configure(global)?;
         if store.by_default
             && let Some(program) = caller::cron_or_sudo()
         {
@@ -62,11 +62,11 @@ impl Store {
     /// # Errors
     ///
     /// They cannot be used.
-    pub(crate) fn check_options(global: &Global, reporter: &Reporter) -> Result<(), Problem> {
-        Self::configure(global, reporter).map(drop)
+    pub(crate) fn check_options(global: &Global) -> Result<(), Problem> {
+        Self::configure(global).map(drop)
     }
 
-    fn configure(global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
+    fn configure(global: &Global) -> Result<Self, Problem> {
         let named = named(global)?;
         let by_default = named.is_none();
         let url = named.unwrap_or_else(|| DEFAULT.into());

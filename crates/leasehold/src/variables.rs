@@ -26,7 +26,7 @@ impl Variables {
     /// Fails if a variable differs from what a client of `url` gets by default.
     pub(crate) fn check(&self, url: &str) -> Result<()> {
         let parts = Parts::of(url);
-        let default = match parts.scheme.split(['+', '-']).next().unwrap_or_default() {
+        let default = match parts.store() {
             "memory" => return Ok(()),
             "redis" | "rediss" | "valkey" | "valkeys" | "unix" | "redlock" | "redlocks" => "lock:",
             "etcd" | "etcds" => "lock/",

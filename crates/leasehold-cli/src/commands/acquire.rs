@@ -24,7 +24,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Problem> {
     let mut signals = Signals::install()?;
     let (begun, caller) = (CLOCK.now(), Caller::find());
-    let store = Store::find(global, reporter)?.held_by(caller.pid);
+    let store = Store::find(global)?.held_by(caller.pid);
     store.note(reporter);
     let connecting = store.wait_for(args.waiting, reporter);
     let client = match wait::unless_signalled(&mut signals, connecting).await {

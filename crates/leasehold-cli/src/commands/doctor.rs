@@ -34,7 +34,7 @@ const DESCENDANTS: Check = Check::new(
 /// It is not clear which store is meant.
 pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let advice = output::events::collect_advice();
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let mut findings = match store.connect().await {
         Ok(client) => client.diagnose().await,
         Err(problem) => {

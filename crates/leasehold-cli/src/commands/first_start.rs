@@ -13,7 +13,7 @@ use crate::{
 ///
 /// One of them is unavailable, or has given locks before.
 pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     store.first_start().await?;
     reporter.say(
         Level::Info,

@@ -39,7 +39,7 @@ pub(crate) async fn run(
     let crontab = crontab
         .map(|it| CrontabJobs::load(it, global, reporter))
         .transpose()?;
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.connect().await?;
     if args.forget {
         return forget(&client, &args.names, global, reporter).await;

@@ -23,7 +23,7 @@ pub(crate) async fn run(
     global: &Global,
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.connect().await?;
     let prefix = &args.prefix_of_names;
     let Overview {

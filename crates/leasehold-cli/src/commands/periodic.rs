@@ -93,7 +93,7 @@ impl<'a> Job<'a> {
             return;
         }
         let record = async {
-            let client = Store::find(global, self.reporter)?.connect().await?;
+            let client = Store::find(global)?.connect().await?;
             let job = self.configure(&client.lock(self.name));
             let status = problem.exit(Scheme::Run).get();
             Ok::<_, Problem>(job.fail_to_start(status.into()).await?)

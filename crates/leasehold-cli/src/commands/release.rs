@@ -24,7 +24,7 @@ pub(crate) async fn run(
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     let given = args.lease.as_deref().map(given).transpose()?;
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.wait_for(Waiting::NOT, reporter).await?;
     if let Some(name) = &args.force {
         return force(&client, name, args, global.json, reporter).await;

@@ -42,7 +42,7 @@ async fn renew(
 ) -> Result<(), Problem> {
     let ttl = args.ttl.unwrap_or(given.ttl().get());
     Ttl::new(ttl).map_err(Error::from)?;
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.wait_for(Waiting::NOT, reporter).await?;
     let asked = CLOCK.now();
     let renewed = client.renew(given, ttl).await;

@@ -19,7 +19,7 @@ pub(crate) async fn run(
     global: &Global,
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.connect().await?;
     let (status, job, pause) = tokio::join!(
         client.inspect(&args.name),

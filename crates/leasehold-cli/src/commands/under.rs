@@ -69,7 +69,7 @@ impl LockedCommand<'_> {
     ///
     /// The store cannot be reached, a signal came, or a run around this one holds the lock.
     pub(super) async fn connect(&self, signals: &mut Signals) -> Result<Client, Problem> {
-        let mut store = Store::find(self.global, self.reporter)?.with_ttl(self.holding.ttl);
+        let mut store = Store::find(self.global)?.with_ttl(self.holding.ttl);
         if let Some(process) = self.holding.process {
             store = store.held_by(process);
         }

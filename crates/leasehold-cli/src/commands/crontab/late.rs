@@ -27,7 +27,7 @@ pub(super) async fn run(
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     let answer = async {
-        let client = Store::find(global, reporter)?.connect().await?;
+        let client = Store::find(global)?.connect().await?;
         let mut options = Options::new();
         for job in jobs {
             let arguments: Vec<String> = serde_json::from_str(job).unwrap_or_default();

@@ -14,7 +14,7 @@ pub(super) async fn run(
     global: &Global,
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let probe = async {
         let client = store.connect().await?;
         if let Some(name) = name {

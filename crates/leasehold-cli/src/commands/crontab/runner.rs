@@ -111,7 +111,7 @@ impl<'a> Runner<'a> {
             .password_file
             .iter()
             .try_for_each(|it| file::require_regular(it))?;
-        Store::check_options(global, reporter)?;
+        Store::check_options(global)?;
         let mut runner = Self {
             path,
             mode,

@@ -56,7 +56,7 @@ async fn serve(
         let message = format!("cannot listen on {}: {error}", args.listen);
         Problem::usage(message).hint("choose another address with --listen IP:PORT")
     };
-    let store = Store::find(global, reporter)?;
+    let store = Store::find(global)?;
     let client = store.connect().await?;
     let listener = TcpListener::bind(args.listen).await.map_err(refused)?;
     let address: SocketAddr = listener.local_addr().map_err(refused)?;

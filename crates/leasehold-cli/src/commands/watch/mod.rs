@@ -25,7 +25,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Problem> {
     let is_live = Screen::is_there() && !global.json;
     let watch = Box::pin(async {
-        let store = Store::find(global, reporter)?;
+        let store = Store::find(global)?;
         let client = store.connect().await?;
         let reader = Reader::new(client.clone(), args.prefix_of_names.clone());
         if is_live {
