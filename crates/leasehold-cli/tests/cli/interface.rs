@@ -55,7 +55,7 @@ fn interface() -> BTreeSet<String> {
     wait_until("an event", || watch.stdout().contains('\n'));
     json_lines("watch", watch.stdout().lines().next().unwrap(), &mut lines);
 
-    let crontab = "CRON_TZ=UTC\n# leasehold: line\n0 0 29 2 * true\n";
+    let crontab = "CRON_TZ=UTC\nHOME=/\n# leasehold: line\n0 0 29 2 * true\n";
     fs::write(store.path().join("app.cron"), crontab).unwrap();
     let (quorum, _nodes) = redlock(&Cli::current());
     for call in CALLS.lines().filter(|it| !it.starts_with('#')) {
