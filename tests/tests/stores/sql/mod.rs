@@ -8,6 +8,7 @@ use leasehold_core::{Label, Mode, Ttl};
 
 use crate::common::{SOON, connect, enqueue, patient, retry, until};
 
+mod connection_limit;
 mod contention;
 mod failover;
 mod mysql;

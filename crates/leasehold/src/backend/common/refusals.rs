@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    error::Error,
     hash::{DefaultHasher, Hash, Hasher},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -235,12 +234,6 @@ impl Refusals {
             .with_hint("retry, or give the call a wait timeout")
             .with_source(failure)
     }
-}
-
-/// Whether `failure` is a refused login, [excused](Activity::excuse) or not.
-pub(crate) fn is_refusal(failure: &Failure) -> bool {
-    let cause = Error::source(failure).and_then(|it| it.downcast_ref());
-    cause.unwrap_or(failure).kind() == ErrorKind::Denied
 }
 
 fn digest(password: &str) -> u64 {

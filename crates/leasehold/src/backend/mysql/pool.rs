@@ -26,7 +26,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        common::{dials::DialPermit, gate::Gate, refusals, stall, text::one_line},
+        common::{dials::DialPermit, gate::Gate, stall, text::one_line},
         hedge::{self, Context, Latency},
         register::catch_panic,
     },
@@ -253,7 +253,7 @@ impl Pool {
     }
 
     /// A new connection, or one that becomes idle before a login may begin, while the login is
-    /// overdue, or just after its refusal. A renewal and its repeats wait for no other login.
+    /// overdue, or just after it has failed. A renewal and its repeats wait for no other login.
     async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
         let (clock, begun) = (&self.config.clock, self.config.clock.now());
         let deadline = begun.after(context.timeout(self.config.connect_timeout));
@@ -297,16 +297,28 @@ impl Pool {
             }
             session = returned => return Ok(session),
         };
-        let may_share = !context.is_repeat && self.has_sessions();
         match opened {
-            // After a rotation, the connections that the former password has opened still work.
-            Err(error) if may_share && refusals::is_refusal(&error.failure) => {
-                let returned =
-                    self.next_returned(context, |it| it.used >= begun || self.is_fresh(it));
+            // The server may be out of connections, or the password rotated. The open ones still work.
+            Err(error) if !context.is_repeat && self.has_sessions() => {
                 let limit = hedge::DELAY.min(self.config.call_timeout / 2);
-                clock.within(limit, returned).await.ok_or(error)
+                let shared = clock.within(limit, self.share(context, begun)).await;
+                shared.flatten().ok_or(error)
             }
             opened => opened,
+        }
+    }
+
+    /// A connection that is fresh or has answered `since` then; `None` once all are closed.
+    async fn share(&self, context: Context, since: Instant) -> Option<Session> {
+        let all_closed = async {
+            while self.has_sessions() {
+                self.sleep(hedge::DELAY / 20).await;
+            }
+        };
+        let is_usable = |it: &Idle| it.used >= since || self.is_fresh(it);
+        tokio::select! { biased;
+            session = self.next_returned(context, is_usable) => Some(session),
+            () = all_closed => None,
         }
     }
 
