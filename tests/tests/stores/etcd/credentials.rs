@@ -7,15 +7,20 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use leasehold::ErrorKind;
-use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{EtcdCluster, EtcdOptions},
+};
 use leasehold_tests::cluster::LONG;
 use tokio::task::JoinSet;
 
+use super::filter::Filter;
 use crate::{
-    common::{connect, cycle, enqueue, patient, retry},
+    common::{connect, cycle, enqueue, patient, retry, until},
     pki::Pki,
 };
 
@@ -40,6 +45,52 @@ pub(super) fn set_password(cluster: &EtcdCluster, password: &str) {
     command.args("--user=root:root user passwd app --interactive=false".split(' '));
     let mut command = assert_cmd::Command::from_std(command);
     command.write_stdin(password).assert().success();
+}
+
+fn with_auth() -> EtcdCluster {
+    let options = EtcdOptions {
+        arguments: vec!["--bcrypt-cost=4".into()],
+        ..EtcdOptions::default()
+    };
+    let cluster = EtcdCluster::start_with(1, &options);
+    enable_auth(&cluster);
+    cluster
+}
+
+/// A restored cluster is a new one, whose Raft index is below that in the client's token.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_logs_in_again_after_a_restore() {
+    let (old, restored) = (with_auth(), with_auth());
+    let proxy = Proxy::start(old.address(0)).await;
+    let url = format!("etcd://app:old@{}", proxy.address());
+    let earlier = connect(&url).await.lock("a");
+    for _ in 0..50 {
+        cycle(&earlier).await;
+    }
+    let builder = patient().call_timeout(Duration::from_secs(1));
+    let client = retry("connect", || builder.clone().connect(&url)).await;
+    retry("a read", || client.inspect("a")).await;
+    proxy.redirect(restored.address(0));
+    proxy.cut();
+    let lock = client.lock("a");
+    assert!(retry("a lock", || lock.try_acquire()).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_timeouts_cost_a_silent_member_few_logins() {
+    let cluster = with_auth();
+    let filter = Filter::start(cluster.address(0)).await;
+    let url = format!("etcd://app:old@{}", filter.address);
+    let builder = patient().call_timeout(Duration::from_millis(500));
+    let client = retry("connect", || builder.clone().connect(&url)).await;
+    let (before, _delay) = (filter.calls("Authenticate"), filter.delay("Txn"));
+    for _ in 0..8 {
+        client.inspect("a").await.unwrap_err();
+    }
+    let logins = || filter.calls("Authenticate") - before;
+    until("it logs in", async || logins() > 0).await;
+    // A login that is slow for a second is sent twice.
+    assert!(logins() <= 2, "{} logins", logins());
 }
 
 fn with_client_certificates(pki: &Pki) -> EtcdCluster {
@@ -111,7 +162,7 @@ async fn a_callback_that_hangs_or_fails_costs_no_lock_when_tokens_expire() {
         let url = cluster.url().replace("://", "://app@");
         let client = builder.connect(&url).await.unwrap();
         let guard = client.lock("a").with_ttl(LONG).acquire().await.unwrap();
-        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
         guard.extend(LONG).await.unwrap();
         guard.release().await.unwrap();
         assert_eq!(calls.load(Ordering::SeqCst), 1);

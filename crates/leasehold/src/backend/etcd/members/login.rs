@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::watch};
 use tonic::Request;
 
@@ -37,12 +38,16 @@ use crate::{
 /// For how many call timeouts a login waits for its reply.
 const CALL_TIMEOUTS: u32 = 4;
 
+/// How often a client logs in again because its requests get no reply, at most.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
 /// A client's logins. Dropping it cancels the one that is running.
 pub(in crate::backend::etcd) struct Logins {
     router: Arc<Router>,
     /// The password of the last login.
     password: Arc<Mutex<Option<String>>>,
     last: Mutex<Option<SharedOutcome>>,
+    next_refresh: Mutex<Instant>,
     runtime: Handle,
 }
 
@@ -55,6 +60,7 @@ impl Logins {
             router,
             password: Arc::default(),
             last: Mutex::default(),
+            next_refresh: Mutex::new(Instant::ORIGIN),
             runtime: Handle::current(),
         }
     }
@@ -88,6 +94,10 @@ impl Logins {
             // First, because a login stores its token before it ends.
             let running = last.clone().filter(is_pending);
             if let Some(auth_token) = self.current() {
+                // The token stays in use meanwhile, so that an outage costs no holder a login.
+                if running.is_none() && self.takes_refresh() {
+                    *last = Some(self.start(user, limit));
+                }
                 return Ok(Some(auth_token));
             }
             running.unwrap_or_else(|| last.insert(self.start(user, limit)).clone())
@@ -96,6 +106,19 @@ impl Logins {
         let outcome = outcome.ok().and_then(|it| it.clone());
         let ended = || Err(Failure::unavailable("the client's runtime has ended"));
         outcome.unwrap_or_else(ended).map(Some)
+    }
+
+    /// Whether a token that gets no replies is replaced now. A member withholds its reply until it has
+    /// applied the Raft index in a simple token, and a restore restarts that index.
+    fn takes_refresh(&self) -> bool {
+        let (now, timeout) = (Clock::system().now(), self.router.config.call_timeout);
+        let is_silent = lock(&self.router.silent_since).is_some_and(|it| now - it >= timeout);
+        let mut next = lock(&self.next_refresh);
+        let is_due = is_silent && now >= *next;
+        if is_due {
+            *next = now.after(REFRESH_INTERVAL);
+        }
+        is_due
     }
 
     fn start(&self, user: &str, limit: Duration) -> SharedOutcome {
@@ -110,7 +133,9 @@ impl Logins {
             tokio::select! { biased;
                 () = sender.closed() => {}
                 auth_token = login.run() => {
-                    *lock(&login.router.auth_token) = auth_token.as_ref().ok().cloned();
+                    if let Ok(auth_token) = &auth_token {
+                        *lock(&login.router.auth_token) = Some(auth_token.clone());
+                    }
                     sender.send_replace(Some(auth_token));
                 }
             }

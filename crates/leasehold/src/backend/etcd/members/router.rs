@@ -51,6 +51,8 @@ pub(super) struct Router {
     pub(super) left_busy_at: Mutex<Vec<Instant>>,
     /// The token of the last login, until a member refuses it.
     pub(super) auth_token: Mutex<Option<AuthToken>>,
+    /// When the first of the requests that need a quorum was sent, if none has had a response since.
+    pub(super) silent_since: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Debug)]
@@ -99,6 +101,7 @@ impl Router {
             latency: Latency::default(),
             left_busy_at: Mutex::default(),
             auth_token: Mutex::new(None),
+            silent_since: Mutex::default(),
         })
     }
 
@@ -143,14 +146,21 @@ impl Router {
             call(grpc, PathAndQuery::from_static(path)).await
         });
         let clock = Clock::system();
+        // A member can answer the other RPCs although it cannot serve locks.
+        let needs_quorum = matches!(path, rpc::TXN | rpc::RANGE | rpc::GRANT | rpc::REVOKE);
+        if needs_quorum {
+            lock(&self.silent_since).get_or_insert_with(|| clock.now());
+        }
         let response = tokio::select! { biased;
             response = self.latency.measure(&clock, &mut call) => Some(response),
             () = self.request_lost(&used, limit) => None,
         };
+        if needs_quorum && response.is_some() {
+            *lock(&self.silent_since) = None;
+        }
         match response {
             Some(Ok(value)) => {
-                // A member can answer the other RPCs although it cannot serve locks.
-                if matches!(path, rpc::TXN | rpc::RANGE | rpc::GRANT | rpc::REVOKE) {
+                if needs_quorum {
                     *lock(&used.last_reply) = Some(clock.now());
                 }
                 Ok(Ok((value, route)))
