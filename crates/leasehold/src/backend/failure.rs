@@ -1,6 +1,6 @@
 //! The error of a backend's call.
 
-use std::{error::Error as StdError, fmt, sync::Arc};
+use std::{error::Error as StdError, fmt, sync::Arc, time::Duration};
 
 use leasehold_core::Instant;
 
@@ -49,6 +49,7 @@ struct Inner {
     sent: Sent,
     message: String,
     hint: Option<String>,
+    retry_after: Duration,
     grace_end: Option<Instant>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
@@ -63,6 +64,7 @@ impl Failure {
             sent,
             message: message.into(),
             hint: None,
+            retry_after: Duration::ZERO,
             grace_end: None,
             source: None,
         }))
@@ -130,6 +132,18 @@ impl Failure {
     pub(crate) fn with_cause(mut self, cause: impl Into<Option<Cause>>) -> Self {
         self.0.cause = cause.into();
         self
+    }
+
+    /// The same failure of a store that has asked to be left alone for `pause`.
+    #[cfg(feature = "kubernetes")]
+    pub(crate) const fn with_retry_after(mut self, pause: Duration) -> Self {
+        self.0.retry_after = pause;
+        self
+    }
+
+    /// For how long the call must not be repeated.
+    pub(crate) const fn retry_after(&self) -> Duration {
+        self.0.retry_after
     }
 
     /// The same failure with the error behind it.

@@ -50,6 +50,9 @@ pub(crate) struct Context {
     pub(crate) is_repeat: bool,
     /// It is not urgent despite its lifetime, because no lease depends on it.
     pub(crate) is_background: bool,
+    /// It acquires for callers that have neither the lock nor a place to lose, and so can be put off.
+    #[cfg_attr(not(feature = "kubernetes"), allow(dead_code))]
+    pub(crate) is_new_acquire: bool,
     /// When a release stops waiting for a reconnect. If it were cancelled, it would count as sent.
     #[cfg_attr(not(feature = "redis"), allow(dead_code))]
     pub(crate) send_by: Option<Instant>,
@@ -364,7 +367,7 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
 /// Whether a call that fails after `elapsed`, and has left nothing in the store, is worth a second
 /// attempt. An idle connection may have been dropped, but a timeout must not be spent twice.
 pub(crate) fn is_worth_a_retry(failure: &Failure, elapsed: Duration, timeout: Duration) -> bool {
-    failure.is_transient() && elapsed < timeout / 4 * 3
+    failure.is_transient() && elapsed + failure.retry_after() < timeout / 4 * 3
 }
 
 /// How soon a failed clean-up is retried. A denial lasts until a password or certificate is

@@ -23,6 +23,7 @@ mod interface;
 mod listener;
 mod listing;
 mod overflow;
+pub(crate) mod permit;
 mod queue;
 mod renew;
 pub(crate) mod rollback;

@@ -11,7 +11,9 @@ mod access;
 mod client_go;
 mod leases;
 mod listing;
+mod mock;
 mod overwritten;
+mod pauses;
 
 /// A namespace of one test, as its administrator sees it.
 struct Namespace {

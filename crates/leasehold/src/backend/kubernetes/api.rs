@@ -33,6 +33,9 @@ pub(super) const IN_FLIGHT: usize = 32;
 /// How often a throttled request is repeated, a second apart at most.
 const THROTTLE_RETRIES: u32 = 3;
 
+/// The API server asks for up to 32 s. A proxy's value must not stop a waiter for much longer.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+
 /// For how long a new client takes a 403 from an unready server for an outage.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
@@ -177,6 +180,11 @@ impl Api {
                     self.throttled.fetch_add(1, Ordering::Relaxed);
                     self.warn(&health::throttling());
                     let asked = Duration::from_secs(reply.retry_after.unwrap_or(1));
+                    if asked > Duration::from_secs(1) && Context::current().is_new_acquire {
+                        // The driver waits, because it knows how much time the caller has.
+                        let failure = failure::rejected(self, request, &reply);
+                        return Err(failure.with_retry_after(asked.min(MAX_RETRY_AFTER)));
+                    }
                     let pause = asked.clamp(Duration::from_millis(200), Duration::from_secs(1));
                     self.pause(jittered(pause, self.config.random.bits())).await;
                 }

@@ -249,6 +249,7 @@ impl Register for Leases {
             if !date.is_some_and(is_early) {
                 return Ok(Some(found));
             }
+            register::permit::give_back();
             self.api.pause(Duration::from_millis(100)).await;
         }
         Err(Failure::unavailable("the Lease keeps being deleted"))

@@ -351,12 +351,21 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
     repeats
 }
 
-/// Whether a call is a try, or begins a wait. A try with a minimum hold does not count, because a
-/// waiter that has been granted the lock sends the same request.
+/// Whether a call is a try, or begins a wait.
 fn is_first_attempt((command, caller): &(Command, Caller)) -> bool {
-    let is_try =
-        matches!(command, Command::Acquire(it) if it.wait.is_none() && it.min_hold.is_none());
-    matches!(caller, Caller::Single(_)) && (is_try || begins_wait(command))
+    matches!(caller, Caller::Single(_)) && (is_try(command) || begins_wait(command))
+}
+
+/// One with a minimum hold does not count, because a waiter that has been granted the lock sends the
+/// same request.
+const fn is_try(command: &Command) -> bool {
+    matches!(command, Command::Acquire(it) if it.wait.is_none() && it.min_hold.is_none())
+}
+
+/// Whether the caller of `command` has neither the lock nor a place to lose.
+pub(super) fn is_new_acquire(command: &Command) -> bool {
+    let is_outside = |it: Wait| it.ticket.is_none();
+    is_try(command) || matches!(command, Command::Acquire(it) if it.wait.is_some_and(is_outside))
 }
 
 /// Whether `command` is a waiter's first attempt. A later one can have left something in the store.

@@ -75,7 +75,7 @@ pub(super) struct Shared<R: Register> {
     /// A permit for each late reply that is awaited.
     pub(super) late_replies: Semaphore,
     /// A permit for each round of first attempts that is in flight.
-    pub(super) first_attempts: Semaphore,
+    pub(super) first_attempts: Arc<Semaphore>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
@@ -162,7 +162,7 @@ impl<R: Register> RegisterStore<R> {
             activity,
             // Each occupies a connection, and other names need some too.
             late_replies: Semaphore::new(register.max_in_flight() / 2),
-            first_attempts: Semaphore::new(register.max_in_flight()),
+            first_attempts: Arc::new(Semaphore::new(register.max_in_flight())),
             register,
             prefix,
             opened: (clock.now(), wall),

@@ -6,13 +6,14 @@ use leasehold_core::{
     register::{Answer, Command, Known},
     round::{Retries, Round, Step, longest_renewal},
 };
-use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::{
     draft::Encoded,
     execute::{Outcome, contended},
     interface::{Register, Written},
-    queue::{Caller, Callers, Job, Pause, Worker},
+    permit,
+    queue::{Caller, Callers, Job, Pause, Worker, is_new_acquire},
     store::{Shared, closed},
     unwind::catch_panic,
 };
@@ -84,7 +85,9 @@ impl<R: Register> Shared<R> {
                 return;
             };
             match job {
-                Job::Round(round, callers) => self.run(&name, *round, callers, permit).await,
+                Job::Round(round, callers) => {
+                    permit::holding(permit, self.run(&name, *round, callers)).await;
+                }
                 Job::Pause(Pause { begun, over }) => {
                     drop(permit);
                     if begun.send(()).is_ok() {
@@ -97,26 +100,20 @@ impl<R: Register> Shared<R> {
 
     /// Waits for a permit while `name` has only first attempts. In the pool's queue they could not be
     /// cancelled, and would each cost a write and a release.
-    async fn admit(&self, name: &Name) -> Option<SemaphorePermit<'_>> {
+    async fn admit(&self, name: &Name) -> Option<OwnedSemaphorePermit> {
         let other_call = self.names.hold_first_attempts(name)?;
         tokio::select! { biased;
-            permit = self.first_attempts.acquire() => permit.ok(),
+            permit = Arc::clone(&self.first_attempts).acquire_owned() => permit.ok(),
             _ = other_call => None,
         }
     }
 
     /// Runs `round` to its end. After each pause, it takes in the calls that have arrived since. It
-    /// keeps its `permit` until the first.
-    async fn run(
-        &self,
-        name: &Name,
-        mut round: Round<R::Version>,
-        mut callers: Callers,
-        mut permit: Option<SemaphorePermit<'_>>,
-    ) {
+    /// keeps its permit until the first.
+    async fn run(&self, name: &Name, mut round: Round<R::Version>, mut callers: Callers) {
         let mut resumed = None;
         while let Some(outcome) = self.advance(name, &mut round, resumed, &mut callers).await {
-            drop(permit.take());
+            permit::give_back();
             let until = match outcome {
                 Ok(Outcome::Paused(until)) => until,
                 Ok(Outcome::Answered(answers)) => return callers.answer(answers),
@@ -146,6 +143,7 @@ impl<R: Register> Shared<R> {
     ) -> Option<Result<Outcome, Failure>> {
         let context = Context {
             lifetime: longest_renewal(&round.commands),
+            is_new_acquire: round.commands.iter().all(is_new_acquire),
             ..Context::default()
         };
         let renews_since = context.lifetime.map(|_| self.clock.now());

@@ -218,7 +218,9 @@ impl<'a> Acquiring<'a> {
             }
             Err(failure) => {
                 let is_transient = failure.is_transient() || self.may_be_rotation(&failure, now);
-                let next = self.machine.failed(now, is_transient, dice);
+                // The backoff begins once the pause that the store has asked for is over.
+                let resumes = now.after(failure.retry_after());
+                let next = self.machine.failed(resumes, is_transient, dice);
                 self.telemetry.failed(&failure);
                 if is_transient
                     && self.is_warning_due(now)

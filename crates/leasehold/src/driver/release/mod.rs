@@ -182,7 +182,9 @@ pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun
     }
     let is_early = shared.is_worth_a_retry(failure, begun);
     if is_early {
-        shared.pause(hedge::RECONNECT).await;
+        shared
+            .pause(hedge::RECONNECT.max(failure.retry_after()))
+            .await;
     }
     is_early
 }
