@@ -100,13 +100,6 @@ fn java_suite_on_other_versions() {
     let _folders = MAVEN_FOLDERS.lock();
     run_all_java_tests("java-25", &MariadbServer::mysql(&[]));
     let starter = ["--projects=leasehold-spring-boot-starter", "--also-make"];
-    run(maven().args(starter).args([
-        "compile",
-        "surefire:test",
-        "-Dhibernate8",
-        "-Dtest=EarlierReadsTest#hibernate8*",
-        "-Dsurefire.failIfNoSpecifiedTests=false",
-    ]));
     // After the others, because it compiles the starter's tests anew.
     let mut maven = maven();
     maven

@@ -12,7 +12,6 @@
   <properties>
     <boot.version>4.2.0</boot.version>
     <boot3.version>3.5.16</boot3.version>
-    <envers.version>7.4.15.Final</envers.version>
     <integration.version>7.2.0</integration.version>
     <spring.version>7.1.0</spring.version>
   </properties>
@@ -64,13 +63,6 @@
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
       <version>2.21</version>
-      <scope>provided</scope>
-    </dependency>
-    <!-- And those of Hibernate's class EntityKey. -->
-    <dependency>
-      <groupId>org.checkerframework</groupId>
-      <artifactId>checker-qual</artifactId>
-      <version>3.55.1</version>
       <scope>provided</scope>
     </dependency>
     <!-- Spring Boot 3 has its health indicators here. -->
@@ -133,16 +125,6 @@
       <artifactId>spring-boot-starter-data-redis</artifactId>
       <version>${boot.version}</version>
       <scope>test</scope>
-    </dependency>
-    <dependency>
-      <groupId>org.hibernate.orm</groupId>
-      <artifactId>hibernate-envers</artifactId>
-      <version>${envers.version}</version>
-      <scope>test</scope>
-      <exclusions>
-        <exclusion><groupId>org.hibernate.orm</groupId><artifactId>hibernate-core</artifactId></exclusion>
-        <exclusion><groupId>org.hibernate.models</groupId><artifactId>*</artifactId></exclusion>
-      </exclusions>
     </dependency>
     <dependency>
       <groupId>org.mockito</groupId>
@@ -208,7 +190,6 @@
       <activation><property><name>boot3</name></property></activation>
       <properties>
         <boot.version>${boot3.version}</boot.version>
-        <envers.version>6.6.53.Final</envers.version>
         <integration.version>6.5.10</integration.version>
         <spring.version>6.2.19</spring.version>
         <maven.main.skip>true</maven.main.skip>
@@ -218,29 +199,15 @@
           <plugin>
             <artifactId>maven-compiler-plugin</artifactId>
             <configuration>
-              <!-- Their annotations are in other packages. -->
-              <testExcludes><exclude>shop/*SliceTest.java</exclude></testExcludes>
+              <!-- What they import is in other packages, or is missing. -->
+              <testExcludes>
+                <exclude>shop/*SliceTest.java</exclude>
+                <exclude>**/DistributedLockTest.java</exclude>
+              </testExcludes>
             </configuration>
           </plugin>
         </plugins>
       </build>
-    </profile>
-    <!-- With -Dhibernate8, `surefire:test` runs the classes of an earlier build on Hibernate 8. -->
-    <profile>
-      <id>hibernate8</id>
-      <activation><property><name>hibernate8</name></property></activation>
-      <properties>
-        <maven.test.dependency.excludes>org.hibernate.orm:hibernate-envers</maven.test.dependency.excludes>
-        <maven.main.skip>true</maven.main.skip>
-      </properties>
-      <dependencies>
-        <dependency>
-          <groupId>org.hibernate.orm</groupId>
-          <artifactId>hibernate-core</artifactId>
-          <version>8.0.0.Beta1</version>
-          <scope>test</scope>
-        </dependency>
-      </dependencies>
     </profile>
   </profiles>
 </project>

@@ -56,7 +56,6 @@ fn makes_a_fenced_write_and_runs_the_kotlin_sample() {
     let text = kotlin("ManualKt");
     assert_eq!(text.matches("charged with").count(), 3, "{text}");
     let log = kotlin("BeansKt");
-    assert_eq!(log.matches("@WithLock on").count(), 1, "{log}");
     assert!(log.contains("a boxed Kotlin value class"), "{log}");
 }
 

@@ -46,7 +46,7 @@ class Bank : Ledger, Keyed<Long> {
 
     @WithLock("accounts/#{#id}")
     @Transactional
-    fun boxed(id: AccountId?) = state()
+    fun hidden(id: Any) = state()
 
     @WithLock(names = ["accounts/#{#id}", "accounts/#{#more}"])
     @Transactional
@@ -76,6 +76,6 @@ fun main(arguments: Array<String>) {
             )
         check(seven.all { it == "accounts/7" }) { seven }
         check(bank.named(AccountId(7), listOf(AccountId(9))) == "accounts/7, accounts/9")
-        check(bank.boxed(AccountId(7)) == "accounts/AccountId(id=7)")
+        println(runCatching { bank.hidden(AccountId(7)) }.exceptionOrNull())
     }
 }

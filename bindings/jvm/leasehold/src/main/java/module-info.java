@@ -1,5 +1,5 @@
 /** Distributed locks with fencing tokens. Start with {@link dev.leasehold.Leasehold}. */
-// Micrometer is an automatic module, and the starter is compiled later.
+// Micrometer is an automatic module, and the other two are compiled later.
 @SuppressWarnings({"module", "requires-automatic", "requires-transitive-automatic"})
 module dev.leasehold {
   requires org.slf4j;
@@ -9,6 +9,7 @@ module dev.leasehold {
 
   exports dev.leasehold;
   exports dev.leasehold.internal to
+      dev.leasehold.shedlock,
       dev.leasehold.spring;
   exports dev.leasehold.jdbc;
   exports dev.leasehold.micrometer;

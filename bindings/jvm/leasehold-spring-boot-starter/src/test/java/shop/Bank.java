@@ -21,9 +21,10 @@ class Bank {
   }
 
   /** Runs {@code pause} between its read and its write. */
-  @WithLock("accounts/#{#account.id}")
+  @WithLock("accounts/#{#id}")
   @Transactional
-  public void depositOne(Account account, Runnable pause) {
+  public void depositOne(long id, Runnable pause) {
+    Account account = accounts.findById(id).orElseThrow();
     long old = account.getBalance();
     pause.run();
     account.setBalance(old + 1);

@@ -7,21 +7,18 @@ import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
 import dev.leasehold.spring.FencedTransactions;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.jdbc.test.autoconfigure.JdbcTest;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Import;
 import org.springframework.test.annotation.Commit;
+import org.springframework.test.context.transaction.TestTransaction;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.annotation.Transactional;
 
 /** A user's test on H2, without any setting. */
 @JdbcTest
 @Import(JdbcSliceTest.Service.class)
-@ExtendWith(OutputCaptureExtension.class)
 class JdbcSliceTest {
   @Autowired Leasehold locks;
   @Autowired FencedTransactions fenced;
@@ -49,17 +46,15 @@ class JdbcSliceTest {
   }
 
   @Test
-  void anEarlyReleaseIsReportedOncePerCallSite(CapturedOutput log) throws Throwable {
+  void anEarlyReleaseInTheApplicationIsRefusedOnlyIfTheTestCommits() throws Throwable {
     locks.lock("in the test").run(Guard::check);
-    service.write(() -> locks.lock("claimed").run(fenced::claim));
-    service.write(() -> locks.lock("handed over").acquire().intoLease());
-    assertThat(log).doesNotContain("before its transaction commits");
-    for (int i = 0; i < 2; i++) {
-      service.write(() -> locks.lock("a").run(Guard::check));
-      service.write(() -> locks.lock("b").acquire().close());
-    }
-    assertThat(log)
-        .containsOnlyOnce("lock [a] is released at shop.JdbcSliceTest")
-        .containsOnlyOnce("lock [b] is released at shop.JdbcSliceTest");
+    service.write(() -> locks.lock("a").run(Guard::check));
+    TestTransaction.end();
+
+    TestTransaction.start();
+    TestTransaction.flagForCommit();
+    locks.lock("in the test").run(Guard::check);
+    service.write(() -> locks.lock("a").run(Guard::check));
+    assertThatThrownBy(TestTransaction::end).hasMessageContaining("lock [a] ended before");
   }
 }

@@ -2,21 +2,16 @@ package shop;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
-import static org.springframework.transaction.annotation.Propagation.NEVER;
 
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LockBusyException;
-import dev.leasehold.spring.FencedTransactions;
-import jakarta.persistence.EntityManagerFactory;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.data.jpa.test.autoconfigure.DataJpaTest;
 import org.springframework.context.annotation.Import;
 import org.springframework.jdbc.core.JdbcTemplate;
-import org.springframework.orm.jpa.EntityManagerHolder;
-import org.springframework.transaction.annotation.Transactional;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.test.context.transaction.TestTransaction;
 
 /** A user's test on H2, beside the production settings. */
 @DataJpaTest(showSql = false, properties = "leasehold.url=${UNSET_IN_TESTS}")
@@ -25,9 +20,7 @@ class JpaSliceTest {
   @Autowired Accounts accounts;
   @Autowired Bank bank;
   @Autowired Leasehold locks;
-  @Autowired FencedTransactions fenced;
   @Autowired JdbcTemplate jdbc;
-  @Autowired EntityManagerFactory factory;
 
   @Test
   void anAnnotatedMethodJoinsTheTestsTransaction() {
@@ -49,33 +42,12 @@ class JpaSliceTest {
   }
 
   @Test
-  @Transactional(propagation = NEVER)
-  void entitiesThatOpenInViewHasKeptAreReloaded() throws Exception {
-    accounts.save(new Account(2));
-    accounts.save(new Account(3));
-    try (var manager = factory.createEntityManager()) {
-      // As the web interceptor does.
-      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(manager));
-      Account account = accounts.findById(2L).orElseThrow();
-      accounts.findById(3L).orElseThrow();
-      jdbc.update("UPDATE shop_account SET balance = 10");
-      jdbc.update("DELETE FROM shop_account WHERE id = 3");
-      bank.depositOne(account, () -> assertThat(accounts.findById(3L)).isEmpty());
-      assertThat(balance()).isEqualTo(11);
-
-      jdbc.update("UPDATE shop_account SET balance = 20");
-      long seen = fenced.execute(locks.lock("accounts/2"), guard -> account.getBalance());
-      assertThat(seen).isEqualTo(20);
-
-      account.setBalance(99);
-      assertThatThrownBy(() -> bank.deposit(2, 1)).hasMessageContaining("changed before the lock");
-      assertThat(balance()).isEqualTo(20);
-    } finally {
-      TransactionSynchronizationManager.unbindResource(factory);
-    }
-  }
-
-  private long balance() {
-    return jdbc.queryForObject("SELECT balance FROM shop_account WHERE id = 2", Long.class);
+  void aLockCanEndInsideATestsTransactionThatHasFixtures() throws Exception {
+    Account account = accounts.save(new Account(2));
+    locks.lock("accounts/2").run(guard -> account.setBalance(5));
+    TestTransaction.flagForCommit();
+    TestTransaction.end();
+    assertThat(jdbc.queryForObject("SELECT balance FROM shop_account WHERE id = 2", Long.class))
+        .isEqualTo(5);
   }
 }

@@ -3,7 +3,7 @@ package shop;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 
-/** An application with JPA, a web server and Spring Boot's defaults, as in the manual. */
+/** An application with JPA and a web server, as in the manual. */
 @SpringBootApplication
 public class Shop {
   public static void main(String[] arguments) {

@@ -8,7 +8,7 @@ import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.ResponseStatus;
 import org.springframework.web.bind.annotation.RestController;
 
-/** Each request loads its account before the lock, which open-in-view then keeps. */
+/** Each request loads its account before the lock, as for a permission check. */
 @RestController
 record Teller(Accounts accounts, Bank bank) {
   @PostMapping("/open")
@@ -24,7 +24,7 @@ record Teller(Accounts accounts, Bank bank) {
   @PostMapping("/slow-deposit")
   void slowDeposit() {
     bank.depositOne(
-        accounts.findById(7L).orElseThrow(),
+        accounts.findById(7L).orElseThrow().getId(),
         () -> {
           System.out.println("> has read");
           new Scanner(System.in).nextLine();

@@ -17,10 +17,14 @@ public final class Election {
     var unused = candidate(""); // validates the name
   }
 
-  /** {@return a lock whose holder is the leader, and whose fencing token is the leader's term} */
+  /**
+   * {@return a lock whose holder is the leader, and whose fencing token is the leader's term} It
+   * ignores the client's default wait, and a loss interrupts the work of {@code run} and {@code
+   * call}.
+   */
   public LeaseholdLock candidate(String value) {
     var request = Request.of(connection, Options.NONE, List.of("candidate", name, value));
-    return new LeaseholdLock(request, false);
+    return new LeaseholdLock(request, true);
   }
 
   /** {@return the current leader, if there is one} */

@@ -34,11 +34,13 @@ public final class Guard implements AutoCloseable {
   private final Handle handle;
   private final Map<String, Long> tokens;
   private final Json grant;
+  private final Mode mode;
+  private volatile boolean checksCommits = true;
 
   /** Whether it was closed or handed over. It changes under this guard's monitor. */
   private final AtomicBoolean hasEnded;
 
-  Guard(Connection connection, Json grant) {
+  Guard(Connection connection, Json grant, Mode mode) {
     var tokens = new LinkedHashMap<String, Long>();
     grant.at(1).list(it -> it).forEach(it -> tokens.put(it.at(0).text(), it.at(1).number()));
     var hasEnded = new AtomicBoolean();
@@ -46,6 +48,7 @@ public final class Guard implements AutoCloseable {
     this.connection = connection;
     this.tokens = Collections.unmodifiableMap(tokens);
     this.grant = grant;
+    this.mode = mode;
     this.hasEnded = hasEnded;
     handle =
         new Handle(
@@ -56,6 +59,9 @@ public final class Guard implements AutoCloseable {
               }
             });
     GuardObserver.ALL.forEach(it -> it.opened(connection.client, this));
+    if (mode != Mode.PERMIT) {
+      GuardObserver.ALL.forEach(it -> it.protectionBegan(this));
+    }
   }
 
   /**
@@ -107,6 +113,19 @@ public final class Guard implements AutoCloseable {
    */
   public void check() {
     perform("check");
+  }
+
+  /**
+   * Tells the Spring starter that this lock does not protect what transactions write from now on.
+   * They can then commit after its release or its loss, as to record a side effect or a failure.
+   */
+  public void skipCommitChecks() {
+    checksCommits = false;
+  }
+
+  /** {@return false after {@link #skipCommitChecks}} */
+  public boolean checksCommits() {
+    return checksCommits;
   }
 
   /**
@@ -205,6 +224,7 @@ public final class Guard implements AutoCloseable {
 
   /** See {@link #close}. Cancelling the future does not stop the release. */
   public CompletableFuture<@Nullable Void> closeAsync() {
+    endExclusion();
     return releaseAsync(Ending.SUCCEEDED);
   }
 
@@ -217,7 +237,15 @@ public final class Guard implements AutoCloseable {
     return connection.executor;
   }
 
+  /** Not for a release that follows a future, on whichever thread completes that. */
+  void endExclusion() {
+    if (mode == Mode.EXCLUSIVE && !hasEnded.get()) {
+      GuardObserver.ALL.forEach(it -> it.exclusionEnded(this));
+    }
+  }
+
   void release(Ending ending) {
+    endExclusion();
     startRelease(ending).ifPresent(Call::awaitUninterruptibly);
   }
 

@@ -1,6 +1,6 @@
 package dev.leasehold;
 
-import java.util.List;
+import dev.leasehold.internal.CriticalSection;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -11,13 +11,14 @@ import org.jspecify.annotations.Nullable;
 final class Holds {
   private static final long WATCH_INTERVAL_NANOS = 500_000_000;
 
-  record Key(Thread thread, Set<String> names, List<Boolean> type) {}
+  record Key(Thread thread, Set<String> names, Mode mode) {}
 
   private record Name(Thread thread, String name) {}
 
   /** Only its thread uses the counts. */
   static final class Hold {
     final Guard guard;
+    final CriticalSection section;
     long count = 1;
 
     /** How many of the counted frames {@code isHeldByCurrentThread} has told of the loss. */
@@ -25,6 +26,7 @@ final class Holds {
 
     private Hold(Guard guard) {
       this.guard = guard;
+      section = CriticalSection.enter(guard);
     }
   }
 
@@ -45,6 +47,7 @@ final class Holds {
   }
 
   boolean remove(Key key, Hold hold) {
+    hold.section.leave();
     key.names().forEach(it -> blockers.remove(new Name(key.thread(), it), hold.guard));
     return holds.remove(key, hold);
   }

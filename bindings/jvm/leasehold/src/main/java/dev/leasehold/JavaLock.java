@@ -2,8 +2,6 @@ package dev.leasehold;
 
 import dev.leasehold.Holds.Hold;
 import java.time.Duration;
-import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
@@ -22,31 +20,33 @@ import java.util.concurrent.locks.Lock;
  * count, the thread can acquire the lock afresh without unlocking. Every method that locks can also
  * throw {@link StoreUnavailableException}.
  */
-public final class JavaLock implements Lock {
+public class JavaLock implements Lock {
+  /** The longest wait that there is. */
+  private static final Duration NO_LIMIT = Duration.ofDays(365);
+
   private final Request request;
   private final Holds holds;
   private final Set<String> names;
-  private final List<Boolean> type;
 
-  JavaLock(Request request) {
-    Map<String, Object> options = request.options().values();
-    this.request = request;
+  /** For a subclass that adapts the view to a framework's interface. */
+  protected JavaLock(LeaseholdLock lock) {
+    request = lock.request;
     holds = request.connection().holds;
     names = Set.copyOf(request.names());
-    type = List.of(options.containsKey("shared"), options.containsKey("permits"));
   }
 
   /**
-   * Waits for the lock, and keeps its place in the queue if it is interrupted.
+   * Waits for the lock, whatever the client's default wait is. It keeps its place in the queue if
+   * it is interrupted.
    *
-   * @throws LockBusyException if the lock or its client has a wait, and that times out
-   * @throws IllegalStateException if neither has a wait, and this thread would wait for itself
+   * @throws LockBusyException if the lock has a wait of its own, and that times out
+   * @throws IllegalStateException if it has none, and this thread would wait for itself
    */
   @Override
   public void lock() {
     if (!reenter()) {
       refuseSelfDeadlock();
-      enter(request.acquire().awaitUninterruptibly());
+      enter(acquisition().awaitUninterruptibly());
     }
   }
 
@@ -56,7 +56,7 @@ public final class JavaLock implements Lock {
       throw new InterruptedException();
     } else if (!reenter()) {
       refuseSelfDeadlock();
-      enter(request.acquire().await());
+      enter(acquisition().await());
     }
   }
 
@@ -95,7 +95,12 @@ public final class JavaLock implements Lock {
     hold.informed = Math.max(0, hold.informed - 1);
     if (--hold.count == 0) {
       holds.remove(key(), hold);
-      hold.guard.close();
+      try {
+        hold.guard.close();
+      } catch (LockLostException lost) {
+        hold.section.report(lost);
+        throw lost;
+      }
     }
   }
 
@@ -118,7 +123,11 @@ public final class JavaLock implements Lock {
   public boolean isHeldByCurrentThread() {
     Hold hold = holds.get(key());
     if (hold != null && !hold.guard.isHeld()) {
-      hold.informed = Math.min(hold.count, hold.informed + 1);
+      if (hold.informed < hold.count && ++hold.informed == hold.count) {
+        // It takes the place of the last unlock, so the thread's later work is not under the lock.
+        hold.section.leave();
+        hold.guard.endExclusion();
+      }
       return false;
     }
     return hold != null;
@@ -137,6 +146,7 @@ public final class JavaLock implements Lock {
       // Any earlier, a frame that knows of no loss could write its stale read with the new token.
       Logs.LOG.warn("lock {} was lost and not unlocked; this thread acquires it afresh", names);
       holds.remove(key(), hold);
+      hold.guard.skipCommitChecks();
       // It waits, so that a non-blocking attempt does not meet the lost hold in the store.
       try {
         hold.guard.close();
@@ -150,11 +160,13 @@ public final class JavaLock implements Lock {
     return true;
   }
 
+  private Call<Guard> acquisition() {
+    return (has("wait") ? request : request.with("wait", NO_LIMIT)).acquire();
+  }
+
   private void refuseSelfDeadlock() {
     // The store refuses a semaphore on a lock's name by itself.
-    if (has("permits")
-        || has("wait")
-        || request.connection().options.values().containsKey("wait")) {
+    if (has("permits") || has("wait")) {
       return;
     }
     for (String name : names) {
@@ -193,6 +205,6 @@ public final class JavaLock implements Lock {
   }
 
   private Holds.Key key() {
-    return new Holds.Key(Thread.currentThread(), names, type);
+    return new Holds.Key(Thread.currentThread(), names, request.mode());
   }
 }

@@ -7,6 +7,8 @@ import java.util.Objects;
  * release the lock, so keep that secret.
  */
 public final class Lease {
+  private static final int MODE_FIELD = 4;
+
   private final String text;
 
   private Lease(String text) {
@@ -21,6 +23,15 @@ public final class Lease {
   /** {@return the secret text, for {@link #decode} in another process} */
   public String encode() {
     return text;
+  }
+
+  /** Only for a lease that the native library has accepted. */
+  Mode mode() {
+    return switch (text.split(":", -1)[MODE_FIELD]) {
+      case "x" -> Mode.EXCLUSIVE;
+      case "r" -> Mode.READ;
+      default -> Mode.PERMIT;
+    };
   }
 
   /** Hides the text. */

@@ -319,7 +319,10 @@ public final class Leasehold implements AutoCloseable {
 
   private Call<Guard> adoption(Lease lease, Renewal renewal) {
     return connection.call(
-        grant -> new Guard(connection, grant), "adopt", lease.encode(), renewal.options.json());
+        grant -> new Guard(connection, grant, lease.mode()),
+        "adopt",
+        lease.encode(),
+        renewal.options.json());
   }
 
   private Call<Lease> renewal(Lease lease, Options options) {

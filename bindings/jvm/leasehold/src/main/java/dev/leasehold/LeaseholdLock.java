@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
  * <p>Each {@code with…} method returns a copy, or throws {@link InvalidArgumentException}.
  */
 public final class LeaseholdLock {
-  private final Request request;
+  final Request request;
   private final boolean interruptOnLoss;
 
   LeaseholdLock(Request request, boolean interruptOnLoss) {
@@ -65,8 +65,10 @@ public final class LeaseholdLock {
   }
 
   /**
-   * Makes {@link #run} and {@link #call} interrupt their work when the lock is lost. The work of
-   * {@link #callAsync} needs {@link Guard#onLost}, because cancelling a future does not stop it.
+   * Makes {@link #run} and {@link #call} interrupt their work when the lock is lost. That is the
+   * default only for a candidate, because an interrupt closes the NIO channels that the thread
+   * uses. The work of {@link #callAsync} needs {@link Guard#onLost}, because cancelling a future
+   * does not stop it.
    */
   public LeaseholdLock withInterruptOnLoss(boolean interrupt) {
     return new LeaseholdLock(request, interrupt);
@@ -151,7 +153,7 @@ public final class LeaseholdLock {
 
   /** {@return a reentrant view of this lock, which a thread owns} */
   public JavaLock asJavaLock() {
-    return new JavaLock(request);
+    return new JavaLock(this);
   }
 
   @Override

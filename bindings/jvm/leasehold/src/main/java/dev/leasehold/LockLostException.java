@@ -42,8 +42,8 @@ public class LockLostException extends LeaseholdException {
   }
 
   /**
-   * {@return whether the call had committed a writing transaction, which a retry would repeat} Only
-   * the Spring starter's {@code WithLock} and {@code FencedTransactions.execute} can tell.
+   * {@return whether the call had committed a writing transaction, which a retry would repeat} It
+   * needs the Spring starter, and work that runs on the thread that has acquired the lock.
    */
   public boolean followsCommit() {
     return Arrays.stream(getSuppressed()).anyMatch(EarlierCommit.class::isInstance);

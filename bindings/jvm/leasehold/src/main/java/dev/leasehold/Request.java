@@ -26,9 +26,16 @@ record Request(Connection connection, List<String> subject, Options options) {
     return subject.subList(1, subject.get(0).equals("lock") ? subject.size() : 2);
   }
 
+  Mode mode() {
+    if (options.values().containsKey("shared")) {
+      return Mode.READ;
+    }
+    return options.values().containsKey("permits") ? Mode.PERMIT : Mode.EXCLUSIVE;
+  }
+
   Call<Guard> acquire() {
     return new Call<>(
-        () -> perform("acquire"), grant -> new Guard(connection, grant), this::announce);
+        () -> perform("acquire"), grant -> new Guard(connection, grant, mode()), this::announce);
   }
 
   Call<Optional<Guard>> tryAcquire() {
@@ -38,7 +45,7 @@ record Request(Connection connection, List<String> subject, Options options) {
   Call<Optional<Guard>> attempt(String operation) {
     return new Call<>(
         () -> perform(operation),
-        grant -> grant.optional(it -> new Guard(connection, it)),
+        grant -> grant.optional(it -> new Guard(connection, it, mode())),
         this::announce);
   }
 
@@ -58,8 +65,8 @@ record Request(Connection connection, List<String> subject, Options options) {
   /** A test's store does not know the defaults of the client that it stands in for. */
   private Options withDefaults() {
     Options all = options;
-    boolean isJob = subject.get(0).equals("job");
-    for (String name : isJob ? List.of("ttl", "label") : List.of("wait", "ttl", "label")) {
+    boolean isLock = subject.get(0).equals("lock");
+    for (String name : isLock ? List.of("wait", "ttl", "label") : List.of("ttl", "label")) {
       Object value = connection.options.values().get(name);
       if (value != null && !options.values().containsKey(name)) {
         all = all.with(name, value);

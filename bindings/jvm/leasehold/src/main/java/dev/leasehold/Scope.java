@@ -1,32 +1,45 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.CriticalSection;
 import dev.leasehold.internal.LazyTypes;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
 /** Runs work under a guard, and then releases it with the work's outcome. */
 final class Scope {
   private final Thread worker = Thread.currentThread();
+  private final CriticalSection section;
   private boolean isOver;
   private boolean hasInterrupted;
 
-  private Scope() {}
+  private Scope(Guard guard) {
+    section = CriticalSection.enter(guard);
+  }
 
   static <T extends @Nullable Object, E extends Exception> T call(
       Guard guard, boolean interruptOnLoss, Computation<T, E> work) throws E, InterruptedException {
-    var scope = new Scope();
+    var scope = new Scope(guard);
+    try {
+      return scope.callAndRelease(guard, interruptOnLoss, work);
+    } catch (Throwable failure) {
+      scope.section.report(failure);
+      throw failure;
+    }
+  }
+
+  private <T extends @Nullable Object, E extends Exception> T callAndRelease(
+      Guard guard, boolean interruptOnLoss, Computation<T, E> work) throws E, InterruptedException {
     T result;
     try {
       if (interruptOnLoss) {
         // Not on the application's executor, which the work itself may have filled.
-        guard.onLost(Threads.POOL, lost -> scope.interrupt());
+        guard.onLost(Threads.POOL, lost -> interrupt());
       }
       result = requireFinished(work.call(guard));
     } catch (Throwable failure) {
-      boolean isStopped = !scope.end() && failure instanceof InterruptedException;
+      boolean isStopped = !end() && failure instanceof InterruptedException;
       try {
         guard.release(isStopped ? Guard.Ending.INTERRUPTED : Guard.Ending.FAILED);
       } catch (LeaseholdException problem) {
@@ -37,7 +50,7 @@ final class Scope {
       }
       throw failure;
     }
-    scope.end();
+    end();
     guard.release(Guard.Ending.SUCCEEDED);
     return result;
   }
@@ -59,6 +72,7 @@ final class Scope {
     var unused =
         CompletableFuture.completedFuture(guard)
             .thenCompose(work)
+            .thenApply(Scope::requireFinished)
             .whenComplete((value, failure) -> release(guard, result, value, failure));
     return result;
   }
@@ -97,15 +111,8 @@ final class Scope {
   }
 
   private static <T extends @Nullable Object> T requireFinished(T result) {
-    if (result instanceof Future<?> future && !future.isDone()) {
-      throw new InvalidArgumentException(
-          "the work returned an unfinished future, which would run after the release",
-          "use callAsync");
-    } else if (result != null && LazyTypes.isLazy(result.getClass())) {
-      throw new InvalidArgumentException(
-          "the work returned a " + result.getClass().getName() + ", which runs after the release",
-          "use callAsync with a future of its result, such as mono.toFuture()");
-    }
+    LazyTypes.requireFinished(
+        result, "use callAsync with one future of all the work, such as mono.toFuture()");
     return result;
   }
 
@@ -119,6 +126,7 @@ final class Scope {
   /** Returns whether a loss has interrupted the worker, and clears that interrupt. */
   private synchronized boolean end() {
     isOver = true;
+    section.leave();
     if (hasInterrupted) {
       var unused = Thread.interrupted();
     }

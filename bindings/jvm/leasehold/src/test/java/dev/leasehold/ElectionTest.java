@@ -1,6 +1,7 @@
 package dev.leasehold;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.util.Optional;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -23,6 +24,27 @@ class ElectionTest extends Fixture {
     assertThat(election.leaderAsync().get().orElseThrow().value()).isEqualTo("last");
     observation.close();
     assertThat(observation.ended().toCompletableFuture()).isCompleted();
+  }
+
+  @Test
+  void aLossInterruptsALeaderButNotTheHolderOfALock() {
+    Work<InterruptedException> lead =
+        guard -> {
+          locks.forceReleaseAsync("scheduler", locks.inspect("scheduler").holders().get(0).owner());
+          Thread.sleep(PATIENCE.toMillis());
+        };
+    assertThatThrownBy(() -> election.candidate("me").run(lead))
+        .isInstanceOf(LockLostException.class)
+        .hasCauseInstanceOf(InterruptedException.class);
+    Work<InterruptedException> work =
+        guard -> {
+          revoke("a");
+          guard.awaitLoss();
+          locks.ping();
+        };
+    assertThatThrownBy(() -> locks.lock("a").run(work))
+        .isInstanceOf(LockLostException.class)
+        .hasNoCause();
   }
 
   @Test

@@ -142,11 +142,29 @@ class JavaLockTest extends Fixture {
     assertThat(untimed.readLock("a").asJavaLock().tryLock(20, MILLISECONDS)).isFalse();
     assertThatThrownBy(untimed.readLock("a").withWait(wait).asJavaLock()::lock)
         .isInstanceOf(LockBusyException.class);
-    try (Leasehold timed = Leasehold.builder("memory:").defaultWait(wait).build()) {
-      timed.lock("a").asJavaLock().lock();
-      assertThatThrownBy(timed.readLock("a").asJavaLock()::lock)
-          .isInstanceOf(LockBusyException.class);
-    }
+  }
+
+  @Test
+  void lockIgnoresTheClientsDefaultWait() throws Exception {
+    JavaLock impatient = client(it -> it.defaultWait(Duration.ZERO)).lock("a").asJavaLock();
+    lock.lock();
+    var first =
+        new Task<>(
+            () -> {
+              impatient.lock();
+              impatient.unlock();
+              return true;
+            });
+    var second =
+        new Task<>(
+            () -> {
+              impatient.lockInterruptibly();
+              impatient.unlock();
+              return true;
+            });
+    until(() -> locks.inspect("a").waiting() == 2 || first.isDone() || second.isDone());
+    lock.unlock();
+    assertThat(first.get() && second.get()).isTrue();
   }
 
   @Test

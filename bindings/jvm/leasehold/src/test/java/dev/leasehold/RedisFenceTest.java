@@ -44,6 +44,15 @@ class RedisFenceTest extends Fixture {
   }
 
   @Test
+  void aGuardThatHasEndedCannotClaimAndASuccessorMakesItStale() throws Exception {
+    Guard former = locks.lock(key).acquire();
+    former.close();
+    assertThatThrownBy(() -> fence.claim(former)).isExactlyInstanceOf(LockLostException.class);
+    locks.lock(key).run(fence::claim);
+    assertThatThrownBy(() -> fence.claim(former)).isInstanceOf(StaleTokenException.class);
+  }
+
+  @Test
   void aClaimAloneMakesEarlierHoldersStale() {
     RedisClaim old = fence.claim(key, 9);
     assertThat(old.run(List.of("GET", key), List.of("INCR", key), List.of("MGET", key)))

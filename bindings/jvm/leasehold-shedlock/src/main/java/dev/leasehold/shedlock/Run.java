@@ -8,6 +8,7 @@ import dev.leasehold.Lease;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LockLostException;
+import dev.leasehold.internal.CriticalSection;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.ScheduledExecutorService;
@@ -32,6 +33,7 @@ final class Run {
   private static final ScheduledExecutorService TIMERS = timers();
 
   final Guard guard;
+  private final CriticalSection section;
   private final Leasehold locks;
   private final String name;
   private final boolean keepAlive;
@@ -54,6 +56,7 @@ final class Run {
   Run(Leasehold locks, Guard guard, String name, boolean keepAlive, boolean interruptOnLoss) {
     this.locks = locks;
     this.guard = guard;
+    section = CriticalSection.enter(guard);
     this.name = name;
     this.keepAlive = keepAlive;
     this.interruptOnLoss = interruptOnLoss;
@@ -81,6 +84,7 @@ final class Run {
           () -> {
             requireCurrent();
             current = null;
+            section.leave();
             cancelTimer();
             if (hasInterrupted && Thread.currentThread().equals(worker)) {
               var unused = Thread.interrupted();
@@ -147,6 +151,12 @@ final class Run {
   private void expireIfDue() {
     if (timer != null && timer.getDelay(NANOSECONDS) <= 0) {
       cancelTimer();
+      if (!guard.isHeld()) {
+        // A release would hide the loss from the checks of the task's commits.
+        return;
+      }
+      // Its commits must pass, or a slow task would never finish.
+      section.leave();
       LOG.error(
           "task {} has exceeded lockAtMostFor, so its lock is released and another run may overlap"
               + " with it; raise lockAtMostFor, or turn on keep-alive",

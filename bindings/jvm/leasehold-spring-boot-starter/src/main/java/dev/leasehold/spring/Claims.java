@@ -1,6 +1,7 @@
 package dev.leasehold.spring;
 
 import dev.leasehold.Guard;
+import dev.leasehold.LockLostException;
 import dev.leasehold.UnsupportedFeatureException;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
@@ -17,6 +18,17 @@ final class Claims {
 
   /** Claims in the current transaction on {@code source}. */
   static void claim(DataSource source, Guard guard, List<ClaimOption> options) {
+    try {
+      EarlierReads.refuse();
+      send(source, guard, options);
+    } catch (IllegalStateException | LockLostException rejection) {
+      // The work may swallow it, and only PostgreSQL then refuses the commit by itself.
+      PendingCommit.current().ifPresent(it -> it.veto(rejection));
+      throw rejection;
+    }
+  }
+
+  private static void send(DataSource source, Guard guard, List<ClaimOption> options) {
     boolean isTest = TestTransactions.isRolledBack();
     if (isTest) {
       // A test's schema is often generated from the entities, without the migrations.

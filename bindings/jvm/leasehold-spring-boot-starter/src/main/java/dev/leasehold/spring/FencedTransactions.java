@@ -4,16 +4,17 @@ import static org.springframework.transaction.TransactionDefinition.PROPAGATION_
 
 import dev.leasehold.Guard;
 import dev.leasehold.LeaseholdLock;
+import dev.leasehold.internal.LazyTypes;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
+import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
-import org.springframework.context.EnvironmentAware;
-import org.springframework.core.env.Environment;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
@@ -26,10 +27,10 @@ import org.springframework.transaction.support.TransactionTemplate;
  * Applies {@link Fences#claim} to Spring's JDBC and JPA transactions. SQL errors become Spring's
  * {@code DataAccessException}. It is thread-safe.
  */
-public final class FencedTransactions implements EnvironmentAware {
+public final class FencedTransactions {
   private final DataSource dataSource;
   private final TransactionOperations transactions;
-  private volatile boolean acceptsReloadedVersion;
+  private final List<ClaimOption> defaults;
 
   /**
    * Creates one for a database.
@@ -39,6 +40,12 @@ public final class FencedTransactions implements EnvironmentAware {
    *     does
    */
   public FencedTransactions(DataSource dataSource, TransactionOperations transactions) {
+    this(dataSource, transactions, List.of());
+  }
+
+  private FencedTransactions(
+      DataSource dataSource, TransactionOperations transactions, List<ClaimOption> defaults) {
+    this.defaults = defaults;
     // Spring binds a transaction to the target of such a proxy.
     this.dataSource =
         dataSource instanceof TransactionAwareDataSourceProxy proxy
@@ -47,10 +54,10 @@ public final class FencedTransactions implements EnvironmentAware {
     this.transactions = Objects.requireNonNull(transactions, "transactions");
   }
 
-  /** Reads {@code leasehold.accept-reloaded-version}. Spring calls it if this is a bean. */
-  @Override
-  public void setEnvironment(Environment environment) {
-    acceptsReloadedVersion = VersionConflicts.acceptsReloadedVersion(environment);
+  /** {@return a copy whose claims have this {@link ClaimOption#idleTimeout}} */
+  public FencedTransactions withIdleTimeout(Duration timeout) {
+    return new FencedTransactions(
+        dataSource, transactions, List.of(ClaimOption.idleTimeout(timeout)));
   }
 
   /**
@@ -73,15 +80,14 @@ public final class FencedTransactions implements EnvironmentAware {
     transaction.refuseOpenTransaction();
     TransactionOperations operations = transaction.followsAnother() ? independent() : transactions;
     Guard guard = lock.acquire();
-    Runnable preparation =
+    LockContext.Step<T, RuntimeException> step =
         () -> {
-          claim(guard);
-          transaction
-              .refreshEntities(acceptsReloadedVersion)
-              .ifPresent(it -> LockContext.LOG.warn("{}", it));
+          T result = work.apply(guard);
+          LazyTypes.requireFinished(result, "wait for it in the work, or start it after execute()");
+          return result;
         };
     TransactionCallback<T> callback =
-        status -> transaction.inside(guard, status, preparation, () -> work.apply(guard));
+        status -> transaction.inside(guard, status, () -> claim(guard), step);
     try {
       return new LockContext.Frame(guard, null)
           .run(() -> transaction.outside(guard, () -> operations.execute(callback)));
@@ -106,6 +112,8 @@ public final class FencedTransactions implements EnvironmentAware {
    * Claims in the current transaction. Call it before the transaction reads anything.
    *
    * @throws dev.leasehold.jdbc.StaleTokenException if a later holder has claimed the resource
+   * @throws dev.leasehold.LockLostException if the guard no longer holds its lock; after either
+   *     exception, the transaction cannot commit
    * @throws IllegalTransactionStateException unless a transaction is active on this data source
    */
   public void claim(Guard guard, ClaimOption... options) {
@@ -115,7 +123,7 @@ public final class FencedTransactions implements EnvironmentAware {
           "no transaction is active on this DataSource, so the claim would protect nothing; call"
               + " claim() first in a @Transactional method, or use execute()");
     }
-    Claims.claim(dataSource, guard, List.of(options));
+    Claims.claim(dataSource, guard, Stream.concat(defaults.stream(), Stream.of(options)).toList());
   }
 
   /** The same transactions, but they never join one that has ended. */

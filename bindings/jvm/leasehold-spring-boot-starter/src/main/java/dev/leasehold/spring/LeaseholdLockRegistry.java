@@ -36,14 +36,15 @@ public final class LeaseholdLockRegistry implements LockRegistry {
   }
 
   /**
-   * {@return a reentrant lock, whose {@link JavaLock#guard} has the fencing token}
+   * {@return a reentrant lock, whose {@link JavaLock#guard} has the fencing token} From Spring
+   * Integration 7, it is also a {@code DistributedLock}.
    *
    * @throws InvalidArgumentException unless the key is a string
    */
   @Override
   public JavaLock obtain(Object key) {
     if (key instanceof String name) {
-      return locks.apply(name).asJavaLock();
+      return RegistryLock.of(locks.apply(name));
     }
     throw new InvalidArgumentException(
         "a lock's key must be a String, not " + key.getClass().getName(),

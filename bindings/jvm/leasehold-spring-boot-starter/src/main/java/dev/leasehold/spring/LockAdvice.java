@@ -1,7 +1,6 @@
 package dev.leasehold.spring;
 
 import dev.leasehold.Guard;
-import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.LockLostException;
@@ -11,7 +10,6 @@ import java.lang.reflect.Method;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -67,7 +65,7 @@ record LockAdvice(
           && called.getReturnType().isAssignableFrom(CompletableFuture.class)) {
         return releaseAfter(stage, frame, section.hasCommitted());
       }
-      requireFinished(result);
+      LazyTypes.requireFinished(result, "return a value or one CompletableFuture");
     } catch (Throwable failure) {
       if (section.returned() instanceof CompletionStage<?> stage && !isDone(stage)) {
         var unused = releaseAfter(stage, frame, false);
@@ -121,34 +119,25 @@ record LockAdvice(
     boolean isSafe = hasCommitted && isDone(work);
     var unused =
         work.handle(
-            (value, failure) ->
-                frame
-                    .guard
-                    .closeAsync()
-                    .handle(
-                        (nothing, loss) -> {
-                          Throwable problem = failure != null || isSafe ? failure : loss;
-                          frame.report(problem);
-                          return problem == null
-                              ? result.complete(value)
-                              : result.completeExceptionally(problem);
-                        }));
+            (value, failure) -> {
+              // The thread that completes the work can be in an unrelated transaction.
+              frame.guard.skipCommitChecks();
+              return frame
+                  .guard
+                  .closeAsync()
+                  .handle(
+                      (nothing, loss) -> {
+                        Throwable problem = failure != null || isSafe ? failure : loss;
+                        frame.report(problem);
+                        return problem == null
+                            ? result.complete(value)
+                            : result.completeExceptionally(problem);
+                      });
+            });
     return result;
   }
 
-  /** A minimal stage refuses {@code isDone}, but its copy does not. */
   private static boolean isDone(CompletionStage<?> work) {
-    return work instanceof CompletableFuture<?> future && future.toCompletableFuture().isDone();
-  }
-
-  /** For a method whose declared type hides what it returns. */
-  private static void requireFinished(@Nullable Object result) {
-    if (result instanceof Future<?> future
-        ? !future.isDone()
-        : result != null && LazyTypes.isLazy(result.getClass())) {
-      throw new InvalidArgumentException(
-          "a @WithLock method returned work that would run after the release",
-          "return a value or a CompletableFuture");
-    }
+    return work instanceof CompletableFuture<?> future && LazyTypes.isDone(future);
   }
 }

@@ -3,8 +3,8 @@ package dev.leasehold.spring;
 import dev.leasehold.Guard;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LeaseholdLock;
-import dev.leasehold.LockLostException;
 import dev.leasehold.internal.EarlierCommit;
+import dev.leasehold.internal.GuardObserver;
 import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
@@ -58,10 +58,8 @@ public final class LockContext {
 
     /** Makes a loss among the causes of {@code failure} tell of an earlier commit. */
     void report(@Nullable Throwable failure) {
-      for (Throwable it : causes(failure)) {
-        if (hasCommitted && it instanceof LockLostException lost && !lost.followsCommit()) {
-          lost.addSuppressed(new EarlierCommit());
-        }
+      if (hasCommitted) {
+        EarlierCommit.mark(failure);
       }
     }
   }
@@ -93,9 +91,9 @@ public final class LockContext {
     return Stream.iterate(INNERMOST.get(), Objects::nonNull, it -> it.outer).toList();
   }
 
-  /** {@code failure} and its causes. */
-  static List<Throwable> causes(@Nullable Throwable failure) {
-    return Stream.iterate(failure, Objects::nonNull, Throwable::getCause).limit(20).toList();
+  /** Lets {@code guard} end inside this thread's transaction, which it does not protect. */
+  static void allowRelease(Guard guard) {
+    GuardObserver.ALL.forEach(it -> it.claimed(guard));
   }
 
   /** Refuses a lock for which this thread would wait for itself. */

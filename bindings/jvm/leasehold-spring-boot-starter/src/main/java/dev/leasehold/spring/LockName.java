@@ -9,7 +9,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeSet;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.core.DefaultParameterNameDiscoverer;
@@ -46,13 +45,20 @@ final class LockName {
   /** What Kotlin names the method that returns the content of a value class. */
   private static final String UNBOX = "unbox-impl";
 
+  /** Where the annotation has the template. */
+  enum Place {
+    /**
+     * The name of a given argument must never change, or instances would not exclude each other.
+     */
+    VALUE,
+    /** As {@code VALUE}, but its copy in {@code names} locks the elements too. */
+    VALUE_AND_NAMES,
+    /** A collection stands for its elements. */
+    NAMES
+  }
+
   private final String template;
-  private final Method method;
-
-  /** Whether it is one of {@link WithLock#names}. The names of {@code value} must never change. */
-  private final boolean expands;
-
-  private final AtomicBoolean hasWarned = new AtomicBoolean();
+  private final Place place;
   private final List<Expression> parts = new ArrayList<>();
 
   /** The position of each parameter, by its name and as {@code p0} and {@code a0}. */
@@ -61,10 +67,9 @@ final class LockName {
   private final List<Class<?>> types = new ArrayList<>();
 
   /** Throws {@link IllegalArgumentException} or SpEL's exception for a bad template. */
-  LockName(String template, boolean expands, Method method, Class<?> beanClass) {
+  LockName(String template, Place place, Method method, Class<?> beanClass) {
     this.template = template;
-    this.expands = expands;
-    this.method = method;
+    this.place = place;
     String[] names = new DefaultParameterNameDiscoverer().getParameterNames(method);
     for (int i = 0; i < method.getParameterCount(); i++) {
       types.add(ResolvableType.forMethodParameter(method, i, beanClass).toClass());
@@ -110,7 +115,7 @@ final class LockName {
 
   private Stream<String> keys(Expression part, @Nullable Object wrapped) {
     Object value = ObjectUtils.unwrapOptional(wrapped);
-    if (expands && !ObjectUtils.isEmpty(value)) {
+    if (place == Place.NAMES && !ObjectUtils.isEmpty(value)) {
       Method unbox = ClassUtils.getMethodIfAvailable(value.getClass(), UNBOX);
       if (value instanceof Collection<?> elements) {
         return elements.stream().flatMap(it -> keys(part, it));
@@ -132,19 +137,16 @@ final class LockName {
     return "%s in the lock name %s".formatted(part.getExpressionString(), template);
   }
 
-  /** At start-up if the declared type tells, and otherwise at the first such call. */
-  private void warnIfMisleading(Expression part, Class<?> type) {
+  /** At start-up if the declared type tells, and otherwise at each such call. */
+  private void refuseIfMisleading(Expression part, Class<?> type) {
     boolean isCollection = Collection.class.isAssignableFrom(type);
-    if (!expands
-        && (isCollection || ClassUtils.hasMethod(type, UNBOX))
-        && !hasWarned.getAndSet(true)) {
-      LockContext.LOG.warn(
-          "@WithLock on {}: {} is {}; move the name from value to names",
-          ClassUtils.getQualifiedMethodName(method),
-          subject(part),
-          isCollection
-              ? "a collection, whose one lock excludes no holder of an element's lock"
-              : "a boxed Kotlin value class, which gets another lock than a non-null parameter");
+    if (place == Place.VALUE && (isCollection || ClassUtils.hasMethod(type, UNBOX))) {
+      throw new InvalidArgumentException(
+          subject(part)
+              + (isCollection
+                  ? " is a collection, whose one lock excludes no holder of an element's lock"
+                  : " is a boxed Kotlin value class, which gets another lock than a non-null one"),
+          "move the name from value to names");
     }
   }
 
@@ -159,7 +161,7 @@ final class LockName {
           subject(part) + " has no toString(), so each instance would get a lock of its own",
           "name its key, as in #{#account.id}");
     }
-    warnIfMisleading(part, value.getClass());
+    refuseIfMisleading(part, value.getClass());
     return value.toString();
   }
 
@@ -170,7 +172,7 @@ final class LockName {
       add(PARSER.parseRaw(node.getChild(0).toStringAST()));
       add(PARSER.parseRaw(node.getChild(1).toStringAST()));
     } else {
-      warnIfMisleading(expression, check(node));
+      refuseIfMisleading(expression, check(node));
       parts.add(expression);
     }
   }

@@ -3,6 +3,8 @@ package dev.leasehold.spring;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.internal.LazyTypes;
+import dev.leasehold.jdbc.ClaimOption;
+import dev.leasehold.spring.LockName.Place;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
@@ -34,6 +36,7 @@ record LockedMethod(
     @Nullable Duration waitFor,
     @Nullable Duration ttl,
     boolean fence,
+    List<ClaimOption> claimOptions,
     boolean checkInnerCommits,
     AtomicBoolean hasWarnedOfCommit) {
   /** Results whose work goes on after the return, with no way to learn when it ends. */
@@ -42,8 +45,6 @@ record LockedMethod(
           "java.util.concurrent.Callable",
           "java.util.concurrent.CompletionStage",
           "java.util.concurrent.Future",
-          "java.util.stream.BaseStream",
-          "kotlin.sequences.Sequence",
           "kotlinx.coroutines.Job",
           "org.springframework.web.context.request.async.DeferredResult",
           "org.springframework.web.context.request.async.WebAsyncTask",
@@ -62,12 +63,16 @@ record LockedMethod(
       requireSupportedResult(method);
       var names = new ArrayList<LockName>();
       if (!annotation.value().isEmpty() || annotation.names().length == 0) {
-        names.add(new LockName(resolve.apply(annotation.value()), false, method, beanClass));
+        boolean isInNames = List.of(annotation.names()).contains(annotation.value());
+        Place place = isInNames ? Place.VALUE_AND_NAMES : Place.VALUE;
+        names.add(new LockName(resolve.apply(annotation.value()), place, method, beanClass));
       }
       for (String it : annotation.names()) {
-        names.add(new LockName(resolve.apply(it), true, method, beanClass));
+        names.add(new LockName(resolve.apply(it), Place.NAMES, method, beanClass));
       }
-      warnIfScheduled(method, resolve);
+      requireNoCron(method, resolve);
+      SelfCalls.refuse(method, beanClass);
+      Duration idleTimeout = duration(resolve.apply(annotation.idleTimeout()));
       return new LockedMethod(
           method,
           beanClass,
@@ -75,6 +80,7 @@ record LockedMethod(
           duration(resolve.apply(annotation.waitFor())),
           duration(resolve.apply(annotation.ttl())),
           annotation.fence(),
+          idleTimeout == null ? List.of() : List.of(ClaimOption.idleTimeout(idleTimeout)),
           annotation.checkInnerCommits(),
           new AtomicBoolean());
     } catch (RuntimeException failure) {
@@ -103,18 +109,17 @@ record LockedMethod(
     return ttl == null ? lock : lock.withTtl(ttl);
   }
 
-  private static void warnIfScheduled(Method method, UnaryOperator<String> resolve) {
+  private static void requireNoCron(Method method, UnaryOperator<String> resolve) {
     boolean hasCron =
         AnnotatedElementUtils.getMergedRepeatableAnnotations(
                 method, Scheduled.class, Schedules.class)
             .stream()
             .anyMatch(it -> hasCron(it, resolve));
     if (hasCron && !has(method, "net.javacrumbs.shedlock.spring.annotation.SchedulerLock")) {
-      LockContext.LOG.warn(
-          "@WithLock on {}: every instance will run each occurrence of its @Scheduled, one after"
-              + " the other; to run it once, replace @WithLock with a job, as in"
-              + " locks.cron(name, schedule, zone).run(work), or with @SchedulerLock",
-          ClassUtils.getQualifiedMethodName(method));
+      throw new IllegalArgumentException(
+          "every instance would run each occurrence of its @Scheduled; to run it once, use"
+              + " locks.cron(name, schedule, zone).run(work) or @SchedulerLock; to run it on each"
+              + " instance, call it from another bean's @Scheduled method");
     }
   }
 

@@ -6,33 +6,27 @@ import static org.springframework.transaction.support.TransactionSynchronization
 
 import dev.leasehold.Guard;
 import dev.leasehold.LockLostException;
-import dev.leasehold.internal.GuardObserver;
+import dev.leasehold.internal.Causes;
+import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.spring.LockContext.Step;
 import java.sql.SQLException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionTimedOutException;
-import org.springframework.util.ClassUtils;
 
 /** The rules for one transaction under a lock, for the annotation and for {@code execute}. */
 final class LockedTransaction {
   private static final String IDLE_TIMEOUT = "25P03";
-  private static final boolean HAS_JPA =
-      ClassUtils.isPresent(
-          "org.springframework.orm.jpa.EntityManagerHolder",
-          LockedTransaction.class.getClassLoader());
 
   private final String caller;
   private final boolean joinsTest;
   private final boolean followsAnother;
   private final boolean isInOpenTransaction;
-  private final VersionConflicts conflicts = new VersionConflicts();
 
   /** What was bound to the thread before the lock. */
   private final Map<Object, Object> earlier = new HashMap<>(getResourceMap());
@@ -78,11 +72,10 @@ final class LockedTransaction {
   <T extends @Nullable Object, E extends Throwable> T outside(Guard guard, Step<T, E> transaction)
       throws E {
     // The release follows this transaction's commit, whichever other one is open.
-    GuardObserver.ALL.forEach(it -> it.claimed(guard));
+    LockContext.allowRelease(guard);
     try {
       return transaction.run();
     } catch (Throwable thrown) {
-      conflicts.explain(caller, thrown);
       explain(guard, thrown);
       throw thrown;
     }
@@ -113,7 +106,7 @@ final class LockedTransaction {
   }
 
   /** Claims wherever this transaction has bound a connection. */
-  void claimOnItsDataSource(Guard guard) {
+  void claimOnItsDataSource(Guard guard, List<ClaimOption> options) {
     var bound = new HashMap<>(getResourceMap());
     if (!joinsTest) {
       bound.entrySet().removeAll(earlier.entrySet());
@@ -124,18 +117,7 @@ final class LockedTransaction {
           "the transaction of %s has no JDBC connection to claim on; set fence = false"
               .formatted(caller));
     }
-    sources.forEach(it -> Claims.claim(it, guard, List.of()));
-  }
-
-  /** Reloads the JPA entities that were read before the lock, or says why it cannot. */
-  Optional<String> refreshEntities(boolean acceptsReloadedVersion) {
-    if (!HAS_JPA || joinsTest) {
-      return Optional.empty();
-    }
-    var kept = new HashMap<>(getResourceMap());
-    kept.entrySet().retainAll(earlier.entrySet());
-    return PersistenceContexts.refresh(kept.values(), acceptsReloadedVersion, conflicts)
-        .map(it -> "%s may see stale entities: %s".formatted(caller, it));
+    sources.forEach(it -> Claims.claim(it, guard, options));
   }
 
   /** Throws a clearer exception than that of a connection which the database has closed. */
@@ -149,9 +131,10 @@ final class LockedTransaction {
       throw lost;
     } else if (wasIdle) {
       throw new TransactionTimedOutException(
-          ("PostgreSQL has rolled back the transaction of %s, which was idle for the lock's TTL of"
-                  + " %s ms; raise the TTL, or move slow calls out of the transaction")
-              .formatted(caller, guard.ttl().toMillis()),
+          ("PostgreSQL has rolled back the transaction of %s after its idle timeout; raise"
+                  + " idleTimeout in @WithLock or withIdleTimeout of FencedTransactions, or move slow"
+                  + " calls out of the transaction")
+              .formatted(caller),
           cause);
     }
   }
@@ -164,7 +147,7 @@ final class LockedTransaction {
   }
 
   private static boolean isIdleTimeout(@Nullable Throwable thrown) {
-    return LockContext.causes(thrown).stream()
+    return Causes.of(thrown).stream()
         .anyMatch(it -> it instanceof SQLException sql && IDLE_TIMEOUT.equals(sql.getSQLState()));
   }
 

@@ -14,14 +14,24 @@ final class TestTransactions {
 
   private TestTransactions() {}
 
-  /** Whether this thread runs a test whose transaction will be rolled back. */
+  /** Whether this thread runs a test that has a transaction. */
+  static boolean isActive() {
+    return HAS_FRAMEWORK && TestTransaction.isActive();
+  }
+
+  /** Whether that transaction will be rolled back. */
   static boolean isRolledBack() {
-    return HAS_FRAMEWORK && TestTransaction.isActive() && TestTransaction.isFlaggedForRollback();
+    return isActive() && TestTransaction.isFlaggedForRollback();
   }
 
   /** The same, unless a {@code Transactional} caller would be refused in production. */
   static boolean isOnlyOneOpen() {
-    if (!isRolledBack()) {
+    return isRolledBack() && isOwnTransaction();
+  }
+
+  /** Whether this thread is in a test's transaction, and in no {@code Transactional} method. */
+  static boolean isOwnTransaction() {
+    if (!isActive()) {
       return false;
     }
     try {

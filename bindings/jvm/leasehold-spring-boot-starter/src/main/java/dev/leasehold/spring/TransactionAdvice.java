@@ -1,6 +1,5 @@
 package dev.leasehold.spring;
 
-import static org.springframework.context.ConfigurableApplicationContext.ENVIRONMENT_BEAN_NAME;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_MANDATORY;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
@@ -16,9 +15,11 @@ import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.beans.factory.HierarchicalBeanFactory;
-import org.springframework.core.env.Environment;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.transaction.config.TransactionManagementConfigUtils;
@@ -37,20 +38,15 @@ import org.springframework.util.StringUtils;
 final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor {
   private final LockedMethod method;
   private final Class<?> type;
-  private final BeanFactory beans;
-  private final boolean acceptsReloadedVersion;
+  private final ListableBeanFactory beans;
 
   /** The advice that begins the method's transaction, or else any of the bean's. */
   private final @Nullable TransactionInterceptor transactions;
 
-  TransactionAdvice(AdviceChain chain, LockedMethod method, BeanFactory beans) {
+  TransactionAdvice(AdviceChain chain, LockedMethod method, ListableBeanFactory beans) {
     this.method = method;
     this.type = chain.targetClass;
     this.beans = beans;
-    acceptsReloadedVersion =
-        beans.containsBean(ENVIRONMENT_BEAN_NAME)
-            && beans.getBean(ENVIRONMENT_BEAN_NAME) instanceof Environment environment
-            && VersionConflicts.acceptsReloadedVersion(environment);
     List<Object> own = chain.adviceOf(method.method());
     transactions =
         chain
@@ -112,12 +108,21 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     if (attribute != null && attribute.getPropagationBehavior() == PROPAGATION_MANDATORY) {
       throw LockedMethod.invalid(
           method.method(), "a MANDATORY transaction commits after the release; use REQUIRED", null);
-    } else if (attribute == null && method.fence() && declared(method) != null) {
-      LockContext.LOG.warn(
-          "{} is not fenced, because no proxy applies its @Transactional; call"
-              + " FencedTransactions.claim in it, and set fence = false",
-          ClassUtils.getQualifiedMethodName(method.method()));
+    } else if (attribute == null && method.fence() && declared(method) != null && hasManager()) {
+      throw LockedMethod.invalid(
+          method.method(),
+          "no proxy applies its @Transactional, so it is not fenced; enable transaction proxies, or"
+              + " set fence = false and call FencedTransactions.claim in it",
+          null);
     }
+  }
+
+  /** Without one there are no transactions at all, as in a test that mocks its repositories. */
+  private boolean hasManager() {
+    return BeanFactoryUtils.beanNamesForTypeIncludingAncestors(
+                beans, TransactionManager.class, true, false)
+            .length
+        > 0;
   }
 
   private @Nullable TransactionAttribute attribute(Method called) {
@@ -150,6 +155,9 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     @Override
     public void admit() {
       transaction.refuseOpenTransaction();
+      if (EarlierReads.HAS_JPA && (attribute == null || !attribute.isReadOnly())) {
+        EntityArguments.refuse(method.method(), invocation.getArguments(), beans);
+      }
     }
 
     @Override
@@ -185,7 +193,6 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
           attribute != null && TransactionSynchronizationManager.isActualTransactionActive();
       if (!hasTransaction) {
         frame.withoutTransaction = method;
-        refresh();
         return inner.proceed();
       }
       TransactionStatus status = TransactionAspectSupport.currentTransactionStatus();
@@ -195,9 +202,8 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
           status,
           () -> {
             if (method.fence() && !Objects.requireNonNull(attribute).isReadOnly()) {
-              transaction.claimOnItsDataSource(guard);
+              transaction.claimOnItsDataSource(guard, method.claimOptions());
             }
-            refresh();
           },
           () -> returned = inner.proceed());
     }
@@ -212,15 +218,6 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
         refusal = miss;
         return null;
       }
-    }
-
-    private void refresh() {
-      transaction
-          .refreshEntities(acceptsReloadedVersion)
-          .ifPresent(
-              problem -> {
-                throw new IllegalStateException(problem);
-              });
     }
   }
 

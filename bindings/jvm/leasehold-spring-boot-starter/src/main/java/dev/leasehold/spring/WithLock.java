@@ -18,8 +18,8 @@ import java.lang.annotation.Target;
  * <p>The lock is acquired before the method's cache is read and its transaction begins, and
  * released after both have been written. If the method returns a {@code CompletableFuture} or a
  * {@code CompletionStage}, the lock is held until that completes. {@link LockContext#currentGuard}
- * returns the guard. As with {@code Transactional}, only calls through the bean's proxy are
- * intercepted.
+ * returns the guard. Only calls through the bean's proxy are intercepted, so a bean that calls the
+ * method on {@code this} fails to start.
  *
  * <p>A call throws {@link dev.leasehold.LockBusyException} if the wait times out, and {@link
  * dev.leasehold.LockLostException} if the lock was lost; the open transaction is then rolled back,
@@ -56,6 +56,12 @@ public @interface WithLock {
    * about inner transactions that do not claim.
    */
   boolean fence() default true;
+
+  /**
+   * {@return how long the claimed transaction may be idle before PostgreSQL ends it} The default is
+   * 15 minutes or the TTL, whichever is longer.
+   */
+  String idleTimeout() default "";
 
   /**
    * {@return whether, in a method without a transaction, each writing transaction checks the lock

@@ -62,11 +62,7 @@ public final class WithLockVerifier extends BeanVisitor
   Object visit(Object bean, String name) {
     // Another library's wrapper hides the proxy that it calls.
     if (bean instanceof Advised || bean.getClass().equals(created.get(name))) {
-      problem(bean)
-          .ifPresent(
-              it -> {
-                throw it;
-              });
+      verify(bean);
     }
     return bean;
   }
@@ -77,22 +73,21 @@ public final class WithLockVerifier extends BeanVisitor
     for (String name : beans.getSingletonNames()) {
       Object bean = created.containsKey(name) ? null : beans.getSingleton(name);
       if (bean != null) {
-        problem(bean).ifPresent(it -> LockContext.LOG.warn("{}", it.getMessage()));
+        verify(bean);
       }
     }
   }
 
-  private Optional<IllegalStateException> problem(Object bean) {
+  private void verify(Object bean) {
     var chain = new AdviceChain(bean);
     for (Class<?> type : chain.declaringTypes()) {
       for (Method method : AnnotatedMethods.of(type).keySet()) {
         Optional<String> reason = problem(bean, chain, type, method);
         if (reason.isPresent() && !isMock(bean)) {
-          return reason.map(it -> LockedMethod.invalid(method, it, null));
+          throw LockedMethod.invalid(method, reason.get(), null);
         }
       }
     }
-    return Optional.empty();
   }
 
   private Optional<String> problem(Object bean, AdviceChain chain, Class<?> type, Method method) {

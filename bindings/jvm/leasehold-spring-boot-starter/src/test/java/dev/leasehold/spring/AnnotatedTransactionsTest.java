@@ -15,11 +15,14 @@ import dev.leasehold.Leasehold;
 import dev.leasehold.LockLostException;
 import dev.leasehold.jdbc.StaleTokenException;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
@@ -68,7 +71,7 @@ class AnnotatedTransactionsTest {
       work.execute();
     }
 
-    @WithLock(value = "a", ttl = "1s")
+    @WithLock(value = "a", idleTimeout = "1s")
     @Transactional
     public void writeBriefly(Executable work) throws Throwable {
       work.execute();
@@ -171,7 +174,7 @@ class AnnotatedTransactionsTest {
   }
 
   @Test
-  void anOpenTransactionIsRefusedUnlessTheCallHasItsOwn(CapturedOutput log) throws Throwable {
+  void anOpenTransactionIsRefusedUnlessTheCallHasItsOwn() throws Throwable {
     var template = new TransactionTemplate(transactions.getTransactionManager());
     template.setPropagationBehavior(PROPAGATION_REQUIRES_NEW);
     var apart = new FencedTransactions(context.getBean(DataSource.class), template);
@@ -186,7 +189,8 @@ class AnnotatedTransactionsTest {
           status.setRollbackOnly();
         });
     assertThat(balance()).isEqualTo(2);
-    assertThat(log).doesNotContain("before its transaction commits");
+    service.withoutLock(() -> service.writeApart(this::deposit));
+    assertThat(balance()).isEqualTo(3);
   }
 
   @Test
@@ -241,14 +245,6 @@ class AnnotatedTransactionsTest {
   }
 
   @Test
-  void aReleaseAfterTheCommitOrInAReadOnlyTransactionGetsNoWarning(CapturedOutput log)
-      throws Throwable {
-    service.withoutLock(() -> afterCommit(locks.lock("c").acquire()::close));
-    service.read(() -> locks.lock("c").run(Guard::check));
-    assertThat(log).doesNotContain("before its transaction commits");
-  }
-
-  @Test
   void aTransactionThatPostgresEndedForIdlingSaysSo() {
     Executable idle =
         () -> {
@@ -263,10 +259,32 @@ class AnnotatedTransactionsTest {
           deposit();
         };
     for (Executable work : List.of(idle, thenWrite)) {
-      // A busy machine can also lose so short a lock.
       assertThatThrownBy(() -> service.writeBriefly(work))
-          .isInstanceOfAny(TransactionTimedOutException.class, LockLostException.class);
+          .isInstanceOf(TransactionTimedOutException.class)
+          .hasMessageContaining("idleTimeout");
     }
+  }
+
+  @Test
+  void theIdleTimeoutIsAQuarterOfAnHourUnlessItIsSet() throws Throwable {
+    Supplier<String> timeout =
+        () -> jdbc.queryForObject("SHOW idle_in_transaction_session_timeout", String.class);
+    service.write(() -> assertThat(timeout.get()).isEqualTo("15min"));
+    fenced
+        .withIdleTimeout(Duration.ofHours(2))
+        .executeWithoutResult(locks.lock("a"), guard -> assertThat(timeout.get()).isEqualTo("2h"));
+  }
+
+  @Test
+  void executeRollsBackWorkThatWouldRunAfterTheRelease() {
+    Function<Guard, Stream<Long>> work =
+        guard -> {
+          deposit();
+          return Stream.generate(this::balance);
+        };
+    assertThatThrownBy(() -> fenced.execute(locks.lock("a"), work))
+        .hasMessageContaining("after the release");
+    assertThat(balance()).isZero();
   }
 
   @Test

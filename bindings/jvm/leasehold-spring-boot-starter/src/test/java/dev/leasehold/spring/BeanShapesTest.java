@@ -14,7 +14,6 @@ import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.Advised;
@@ -26,8 +25,6 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.aop.AopAutoConfiguration;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
@@ -46,7 +43,6 @@ import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Whatever a bean's shape, its method has the lock and the claim, or the bean is refused. */
-@ExtendWith(OutputCaptureExtension.class)
 class BeanShapesTest {
   private static final String FENCED = "[accounts/7] in a transaction with 1 claim";
 
@@ -61,11 +57,13 @@ class BeanShapesTest {
           .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
           .withPropertyValues("leasehold.url=memory:")
           .withAllowCircularReferences(true)
-          .withBean(DataSource.class, () -> database)
-          .withBean(JdbcTransactionManager.class, database);
+          .withBean(DataSource.class, () -> database);
+
+  private final ApplicationContextRunner withoutProxies =
+      withoutTransactions.withBean(JdbcTransactionManager.class, database);
 
   private final ApplicationContextRunner runner =
-      withoutTransactions.withUserConfiguration(Transactions.class);
+      withoutProxies.withUserConfiguration(Transactions.class);
 
   @EnableTransactionManagement
   static class Transactions {}
@@ -396,14 +394,26 @@ class BeanShapesTest {
 
   /** {@code MockitoBean} registers its mocks in this way. */
   @Test
-  void anObjectThatSpringHasNotCreatedGetsAWarningUnlessItIsAMock(CapturedOutput log) {
+  void anObjectThatSpringHasNotCreatedIsRefusedUnlessItIsAMock() {
     runner
         .withInitializer(it -> it.getBeanFactory().registerSingleton("bank", mock(Inherits.class)))
         .run(it -> assertThat(it).hasNotFailed());
-    assertThat(log).doesNotContain("@WithLock on");
-    runner
-        .withInitializer(it -> it.getBeanFactory().registerSingleton("bank", new Inherits()))
-        .run(it -> assertThat(log).contains("Hidden.deposit: no proxy takes its lock"));
+    assertRefused(
+        runner.withInitializer(it -> it.getBeanFactory().registerSingleton("bank", new Inherits())),
+        "no proxy takes its lock");
+  }
+
+  /** As if AspectJ applied its transaction. */
+  static class Woven {
+    @WithLock(value = "a", fence = false)
+    @Transactional
+    public void deposit() {}
+  }
+
+  @Test
+  void aTransactionWithoutAProxyIsRefusedUnlessTheMethodDoesItsOwnFencing() {
+    assertRefused(withoutProxies.withBean(Inherits.class), "it is not fenced");
+    withoutProxies.withBean(Woven.class).run(it -> it.getBean(Woven.class).deposit());
   }
 
   @Test

@@ -39,7 +39,7 @@ import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
 
-/** The lock covers the names and the cache that a reader expects, or the log says otherwise. */
+/** The lock covers the names and the cache that a reader expects, or the annotation is refused. */
 @ExtendWith(OutputCaptureExtension.class)
 class CoverageTest {
   private final ApplicationContextRunner runner =
@@ -108,16 +108,35 @@ class CoverageTest {
     assertThat(log).doesNotContain("WARN");
   }
 
-  static class Misleading {
+  static class ListInValue {
     @WithLock("accounts/#{#ids}")
-    public void declared(List<Long> ids) {}
+    public void settle(List<Long> ids) {}
+  }
 
+  static class Nightly {
+    @WithLock("fees")
+    @Scheduled(cron = "0 0 3 * * *")
+    public void charge() {}
+  }
+
+  @Test
+  void aCollectionInValueAndACronScheduleFailTheStartup() {
+    runner
+        .withBean(ListInValue.class)
+        .run(it -> assertThat(it).getFailure().hasMessageContainingAll("#ids", "value to names"));
+    runner
+        .withBean(Nightly.class)
+        .run(it -> assertThat(it).getFailure().hasMessageContainingAll("charge", "locks.cron"));
+  }
+
+  static class Similar {
     @WithLock("accounts/#{#ids}")
     public void hidden(Object ids) {}
 
-    @WithLock("fees")
-    @Scheduled(cron = "0 0 3 * * *")
-    public void nightly() {}
+    @WithLock(value = "accounts/#{#ids}", names = "accounts/#{#ids}")
+    public Set<String> duringADeployment(List<Long> ids) {
+      return Bank.held();
+    }
 
     @WithLock("fees")
     @Scheduled(cron = "${fees.cron:-}")
@@ -131,21 +150,18 @@ class CoverageTest {
   }
 
   @Test
-  void aCollectionInValueAndACronScheduleGetOneWarning(CapturedOutput log) {
+  void similarMethodsStartAndAHiddenCollectionFailsItsCall() {
     runner
-        .withBean(Misleading.class)
+        .withBean(Similar.class)
         .run(
             context -> {
-              assertThat(log)
-                  .containsPattern("Misleading.declared: #ids .* is a collection")
-                  .containsPattern("Misleading.nightly: every instance .*locks.cron")
-                  .doesNotContain("Misleading.hidden", "Misleading.poll", "Misleading.once");
-              for (int i = 0; i < 2; i++) {
-                context.getBean(Misleading.class).declared(List.of(7L));
-                context.getBean(Misleading.class).hidden(List.of(7L));
-              }
+              Similar it = context.getBean(Similar.class);
+              it.hidden(7L);
+              assertThatThrownBy(() -> it.hidden(List.of(7L)))
+                  .hasMessageContaining("is a collection");
+              assertThat(it.duringADeployment(List.of(7L)))
+                  .containsOnly("accounts/[7]", "accounts/7");
             });
-    assertThat(log).containsOnlyOnce("Misleading.declared").containsOnlyOnce("Misleading.hidden");
   }
 
   static class Unscheduled {
@@ -194,6 +210,13 @@ class CoverageTest {
   @EnableCaching
   static class CacheAlone {}
 
+  /** A manager without its proxies would fail the start-up. */
+  private ApplicationContextRunner withManager(Class<?> order, JdbcTransactionManager manager) {
+    return order == CacheAlone.class
+        ? runner
+        : runner.withBean(JdbcTransactionManager.class, () -> manager);
+  }
+
   @ParameterizedTest
   @ValueSource(classes = {CacheOutside.class, CacheInside.class, CacheAlone.class})
   void theCacheIsReadFilledAndEvictedUnderTheLock(Class<?> order) {
@@ -220,11 +243,10 @@ class CoverageTest {
     var caches = new SimpleCacheManager();
     caches.setCaches(List.of(cache));
     var database = new DriverManagerDataSource("jdbc:h2:mem:cached;DB_CLOSE_DELAY=-1");
-    runner
+    withManager(order, new JdbcTransactionManager(database))
         .withUserConfiguration(order, Cached.class)
         .withBean(SimpleCacheManager.class, () -> caches)
         .withBean(DataSource.class, () -> database)
-        .withBean(JdbcTransactionManager.class, database)
         .run(
             context -> {
               context.getBean(Cached.class).read(7);
@@ -236,14 +258,13 @@ class CoverageTest {
 
   @ParameterizedTest
   @ValueSource(classes = {CacheOutside.class, CacheInside.class, CacheAlone.class})
-  void insideATransactionAHitReturnsAndAMissIsRefused(Class<?> order, CapturedOutput log) {
+  void insideATransactionAHitReturnsAndAMissIsRefused(Class<?> order) {
     var database = new DriverManagerDataSource("jdbc:h2:mem:cached;DB_CLOSE_DELAY=-1");
     var manager = new JdbcTransactionManager(database);
-    runner
+    withManager(order, manager)
         .withUserConfiguration(order, Cached.class, CachedLater.class)
         .withBean(ConcurrentMapCacheManager.class)
         .withBean(DataSource.class, () -> database)
-        .withBean(JdbcTransactionManager.class, () -> manager)
         .run(
             context -> {
               Cached cached = context.getBean(Cached.class);
@@ -258,14 +279,15 @@ class CoverageTest {
                 assertThatThrownBy(() -> cached.read(8)).isInstanceOf(refusal);
                 assertThatThrownBy(() -> cached.total(8)).isInstanceOf(refusal);
                 assertThatThrownBy(() -> later.read(8).get()).hasRootCauseInstanceOf(refusal);
-                assertThat(log).doesNotContain("before its transaction commits");
                 // An eviction always runs the method, so it is refused without a wait.
                 try (Guard rival = context.getBean(Leasehold.class).lock("a").acquire()) {
+                  rival.skipCommitChecks();
                   assertThatThrownBy(() -> cached.write(7)).isInstanceOf(refusal);
                 }
                 assertThat(transaction.isRollbackOnly()).isFalse();
               } finally {
-                manager.rollback(transaction);
+                // An early release would make it throw.
+                manager.commit(transaction);
               }
             });
   }

@@ -1,48 +1,36 @@
 package dev.leasehold.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatIllegalStateException;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import dev.leasehold.Guard;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LeaseholdLock;
+import dev.leasehold.LockLostException;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
-import jakarta.persistence.CascadeType;
-import jakarta.persistence.ElementCollection;
 import jakarta.persistence.Embeddable;
 import jakarta.persistence.EmbeddedId;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
-import jakarta.persistence.FetchType;
+import jakarta.persistence.GeneratedValue;
 import jakarta.persistence.Id;
-import jakarta.persistence.IdClass;
-import jakarta.persistence.Inheritance;
-import jakarta.persistence.InheritanceType;
-import jakarta.persistence.ManyToMany;
-import jakarta.persistence.ManyToOne;
-import jakarta.persistence.OneToMany;
-import jakarta.persistence.OneToOne;
-import jakarta.persistence.OrderBy;
-import jakarta.persistence.OrderColumn;
+import jakarta.persistence.MappedSuperclass;
+import jakarta.persistence.OptimisticLockException;
 import jakarta.persistence.Version;
 import java.io.Serializable;
-import java.math.BigDecimal;
-import java.util.ArrayList;
-import java.util.HashMap;
-import java.util.HashSet;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
+import java.util.Optional;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
-import org.hibernate.Hibernate;
-import org.hibernate.SessionFactory;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.api.function.Executable;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
@@ -52,111 +40,68 @@ import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
-/** The entities that a request has read before the lock, with each type of mapping. */
-@Tag("deep")
+/** Entities from before the lock, which open-in-view has kept or a caller passes. */
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 class OpenInViewTest {
-  private static final int SHOPS = 3;
-
-  @Entity(name = "shop")
-  @Inheritance(strategy = InheritanceType.JOINED)
-  static class Shop {
+  @Entity(name = "account")
+  static class Account {
     @Id long id;
+    long balance;
+    Statistics statistics = new Statistics();
+    Money credit = new Money(0);
+  }
+
+  @Embeddable
+  static class Statistics {
+    long visits;
+  }
+
+  @Embeddable
+  record Money(long cents) {}
+
+  @MappedSuperclass
+  static class Versioned {
     @Version long version;
-    BigDecimal rent = new BigDecimal("1.5");
-    byte[] logo = {1};
-    Address address = new Address();
-
-    @OneToOne(mappedBy = "shop", cascade = CascadeType.ALL)
-    Safe safe;
-
-    @OneToMany(mappedBy = "shop", cascade = CascadeType.ALL, orphanRemoval = true)
-    @OrderBy("price.cents")
-    List<Item> items = new ArrayList<>();
-
-    @ManyToMany Set<Supplier> suppliers = new HashSet<>();
-    @ElementCollection @OrderColumn List<String> queue = new ArrayList<>(List.of("a", "b"));
-
-    @ElementCollection(fetch = FetchType.EAGER)
-    Map<String, Integer> hours = new HashMap<>(Map.of("Monday", 8));
   }
 
-  @Entity(name = "kiosk")
-  static class Kiosk extends Shop {
-    String corner = "north";
+  @Entity(name = "card")
+  static class Card extends Versioned {
+    @EmbeddedId CardNumber number = new CardNumber();
+    long spent;
   }
 
   @Embeddable
-  static class Address {
-    String city = "Ulm";
-    @ElementCollection Set<String> phones = new HashSet<>(Set.of("1"));
-  }
-
-  @Entity(name = "safe")
-  static class Safe {
-    @Id long id;
-    Price content = new Price();
-    @OneToOne Shop shop;
-  }
-
-  @Entity(name = "sign")
-  static class Sign {
-    @Id @OneToOne Shop shop;
-    String text;
-  }
-
-  @Embeddable
-  static class Price {
-    int cents = 1;
-  }
-
-  @Embeddable
-  record Code(long region, long number) implements Serializable {}
-
-  @Entity(name = "item")
-  static class Item {
-    @EmbeddedId Code code;
-    @Version long version;
-    Price price = new Price();
-    @ManyToOne Shop shop;
-
-    @ManyToOne(fetch = FetchType.LAZY)
-    Supplier supplier;
-
-    @ElementCollection(fetch = FetchType.EAGER)
-    Set<String> tags = new HashSet<>(Set.of("new"));
-  }
-
-  /** Hibernate 6 cannot load a record here. */
   @SuppressWarnings("serial")
-  static class SupplierId implements Serializable {
-    long region;
-    long number;
+  static class CardNumber implements Serializable {
+    long digits;
 
     @Override
     public boolean equals(Object other) {
-      return other instanceof SupplierId it && region == it.region && number == it.number;
+      return other instanceof CardNumber it && digits == it.digits;
     }
 
     @Override
     public int hashCode() {
-      return Long.hashCode(number);
+      return Long.hashCode(digits);
     }
   }
 
-  @Entity(name = "supplier")
-  @IdClass(SupplierId.class)
-  static class Supplier {
-    @Id long region;
-    @Id long number;
-    String name = "first";
+  @Entity(name = "receipt")
+  static class Receipt {
+    @Id @GeneratedValue Long id;
   }
+
+  record Committed(Executable reaction) {}
 
   @EnableTransactionManagement
   static class Service {
@@ -172,7 +117,7 @@ class OpenInViewTest {
       it.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       it.setManagedTypes(
           PersistenceManagedTypes.of(
-              Stream.of(Shop.class, Kiosk.class, Safe.class, Sign.class, Item.class, Supplier.class)
+              Stream.of(Account.class, Card.class, Receipt.class)
                   .map(Class::getName)
                   .toArray(String[]::new)));
       it.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create-only"));
@@ -191,8 +136,30 @@ class OpenInViewTest {
     }
 
     @WithLock("a")
-    public void withoutTransaction(Runnable work) {
+    @Transactional
+    public void lockedWith(Object argument, Runnable work) {
       work.run();
+    }
+
+    @WithLock("a")
+    @Transactional(readOnly = true)
+    public void read(Object argument, Runnable work) {
+      work.run();
+    }
+
+    @WithLock("a")
+    public void withoutTransaction(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @Transactional
+    public void withoutLock(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @TransactionalEventListener
+    public void on(Committed event) throws Throwable {
+      event.reaction().execute();
     }
   }
 
@@ -206,193 +173,189 @@ class OpenInViewTest {
           .run();
 
   private final Service service = context.getBean(Service.class);
+  private final Leasehold locks = context.getBean(Leasehold.class);
+  private final LeaseholdLock lock = locks.lock("a");
   private final EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
-  private final SessionFactory hibernate = factory.unwrap(SessionFactory.class);
-  private final JdbcTemplate jdbc = new JdbcTemplate(context.getBean(DataSource.class));
-  private EntityManager entities;
-  private Shop shop;
+  private final EntityManager entities =
+      SharedEntityManagerCreator.createSharedEntityManager(factory);
+  private final DataSource database = context.getBean(DataSource.class);
+  private final JdbcTemplate jdbc = new JdbcTemplate(database);
+  private final TransactionTemplate transactions =
+      new TransactionTemplate(context.getBean(JpaTransactionManager.class));
+  private final FencedTransactions fenced = new FencedTransactions(database, transactions);
 
   @BeforeEach
-  void readEverythingBeforeTheLock() {
-    hibernate.getSchemaManager().truncateMappedObjects();
-    hibernate.inTransaction(
-        session -> {
-          for (long id = 0; id < SHOPS; id++) {
-            var supplier = new Supplier();
-            supplier.number = id;
-            session.persist(supplier);
-            var it = new Kiosk();
-            it.id = id;
-            it.suppliers.add(supplier);
-            it.safe = new Safe();
-            it.safe.id = id;
-            it.safe.shop = it;
-            var item = new Item();
-            item.code = new Code(0, id);
-            item.shop = it;
-            item.supplier = supplier;
-            it.items.add(item);
-            session.persist(it);
+  void openAnAccount() {
+    jdbc.execute("DELETE FROM account; DELETE FROM card");
+    transactions.executeWithoutResult(
+        status -> List.of(new Account(), new Card()).forEach(entities::persist));
+  }
+
+  /** Each makes one deposit, in one of the ways to combine a lock and a transaction. */
+  private List<Executable> deposits() {
+    return List.of(
+        () -> service.locked(this::deposit),
+        () -> service.withoutTransaction(() -> service.withoutLock(this::deposit)),
+        () -> fenced.executeWithoutResult(lock, guard -> deposit()),
+        () -> lock.run(guard -> transactions.executeWithoutResult(it -> claimAndDeposit(guard))),
+        () -> lock.run(guard -> transactions.executeWithoutResult(it -> deposit())),
+        () -> service.withoutLock(() -> lock.run(this::claimAndDeposit)),
+        () ->
+            service.withoutLock(
+                () -> {
+                  Guard guard = lock.acquire();
+                  afterCompletion(guard);
+                  deposit();
+                }));
+  }
+
+  @Test
+  void aWriteIsRefusedIfTheRequestHasReadBeforeTheLock() throws Exception {
+    for (Executable it : deposits()) {
+      assertThatIllegalStateException()
+          .isThrownBy(() -> request(this::account, it))
+          .withMessageContaining("spring.jpa.open-in-view=false");
+    }
+    assertThat(balance()).isZero();
+    assertThat(locks.list("")).isEmpty();
+  }
+
+  @Test
+  void aRequestThatReadsOnlyUnderTheLockWrites() throws Throwable {
+    for (Executable it : deposits()) {
+      request(it);
+    }
+    assertThat(balance()).isEqualTo(deposits().size());
+  }
+
+  @Test
+  void withoutOpenInViewAnEarlierReadIsNoObstacle() throws Throwable {
+    for (Executable it : deposits()) {
+      account();
+      it.execute();
+    }
+    assertThat(balance()).isEqualTo(deposits().size());
+  }
+
+  @Test
+  void anEarlierReadSparesWhatCannotWriteAStaleValueUnderALock() throws Throwable {
+    Executable write = () -> service.withoutLock(this::deposit);
+    request(this::account, () -> service.read(null, this::account));
+    request(this::account, () -> lock.run(Guard::check), write);
+    request(
+        this::account,
+        () -> locks.semaphore("b", 2).run(it -> transactions.executeWithoutResult(s -> deposit())));
+    request(() -> service.withoutTransaction(() -> sequence(write, write)));
+    var event = new Committed(() -> service.locked(this::deposit));
+    request(this::account, () -> service.withoutLock(() -> context.publishEvent(event)));
+    assertThat(balance()).isEqualTo(5);
+  }
+
+  @Test
+  void aTransactionThatHasClaimedCanTakeAnotherLock() throws Throwable {
+    service.withoutLock(
+        () -> {
+          lock.run(this::claimAndDeposit);
+          locks.lock("b").run(this::claimAndDeposit);
+        });
+    assertThat(balance()).isEqualTo(2);
+  }
+
+  @Test
+  void aLockThatProtectsNoRowsCanSkipTheCheck() throws Throwable {
+    Executable sendMail =
+        () -> {
+          try (Guard guard = lock.acquire()) {
+            guard.skipCommitChecks();
+            service.withoutLock(this::deposit);
+          }
+        };
+    request(this::account, sendMail);
+    assertThat(balance()).isOne();
+  }
+
+  @Test
+  void anArgumentThatWouldBeSavedWithoutACheckIsRefused() {
+    Account stale = account();
+    Account proxy = entities.getReference(Account.class, 0L);
+    for (Object it : List.of(stale, proxy, List.of(stale), Optional.of(stale), stale.statistics)) {
+      assertThatIllegalStateException()
+          .isThrownBy(() -> service.lockedWith(it, this::deposit))
+          .withMessageContainingAll("Service.lockedWith", "pass an id");
+    }
+    assertThat(balance()).isZero();
+  }
+
+  @Test
+  void newVersionedAndImmutableArgumentsPassAndSoDoesAnyOfAReader() {
+    var withAssignedId = new Account();
+    withAssignedId.id = 1;
+    Card card = entities.find(Card.class, new CardNumber());
+    List<Object> arguments =
+        Arrays.asList(withAssignedId, new Receipt(), card, card.number, new Money(5), null);
+    arguments.forEach(it -> service.lockedWith(it, this::deposit));
+    assertThat(balance()).isEqualTo(arguments.size());
+    service.read(account(), () -> {});
+
+    jdbc.update("UPDATE card SET version = version + 1");
+    assertThatThrownBy(() -> service.lockedWith(card, () -> entities.merge(card)))
+        .isInstanceOfAny(OptimisticLockingFailureException.class, OptimisticLockException.class);
+  }
+
+  /** H2, unlike PostgreSQL, lets a transaction go on after an error. */
+  @Test
+  void aTransactionThatSwallowsItsRejectedClaimCannotCommit() throws Exception {
+    Guard former = lock.acquire();
+    former.close();
+    Executable work =
+        () -> {
+          assertThatThrownBy(() -> fenced.claim(former)).isInstanceOf(LockLostException.class);
+          deposit();
+        };
+    assertThatThrownBy(() -> service.withoutLock(work)).isInstanceOf(LockLostException.class);
+    assertThat(balance()).isZero();
+  }
+
+  /** Binds one persistence context, as the web interceptor does. */
+  private void request(Executable... steps) throws Throwable {
+    try (EntityManager manager = factory.createEntityManager()) {
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(manager));
+      sequence(steps);
+    } finally {
+      TransactionSynchronizationManager.unbindResource(factory);
+    }
+  }
+
+  private static void sequence(Executable... steps) throws Throwable {
+    for (Executable it : steps) {
+      it.execute();
+    }
+  }
+
+  private static void afterCompletion(Guard guard) {
+    TransactionSynchronizationManager.registerSynchronization(
+        new TransactionSynchronization() {
+          @Override
+          public void afterCompletion(int status) {
+            guard.close();
           }
         });
-    entities = factory.createEntityManager();
-    TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(entities));
-    entities.createQuery("FROM shop", Shop.class).getResultList().forEach(OpenInViewTest::describe);
-    shop = entities.find(Shop.class, 0L);
   }
 
-  @AfterEach
-  void endRequest() {
-    TransactionSynchronizationManager.unbindResource(factory);
-    entities.close();
+  private void claimAndDeposit(Guard guard) {
+    fenced.claim(guard);
+    deposit();
   }
 
-  @Test
-  void unchangedEntitiesKeepTheirObjectsAndCostOneQueryPerTypeAndCollection() {
-    List<Object> before = parts(shop);
-    hibernate.getStatistics().setStatisticsEnabled(true);
-    hibernate.getStatistics().clear();
-    service.locked(() -> {});
-    assertThat(hibernate.getStatistics().getPrepareStatementCount()).isEqualTo(4 + 6);
-    service.withoutTransaction(() -> {});
-    assertThat(parts(shop)).zipSatisfy(before, (now, old) -> assertThat(now).isSameAs(old));
+  private Account account() {
+    return entities.find(Account.class, 0L);
   }
 
-  @ParameterizedTest
-  @ValueSource(
-      strings = {
-        "UPDATE shop SET rent = 2",
-        "UPDATE shop SET logo = X'02'",
-        "UPDATE shop SET city = 'Bonn'",
-        "UPDATE kiosk SET corner = NULL",
-        "UPDATE shop_phones SET phones = '2'",
-        "UPDATE shop_queue SET queue = CASE queue WHEN 'a' THEN 'b' ELSE 'a' END",
-        "UPDATE shop_hours SET hours_key = 'Friday'",
-        "UPDATE shop_hours SET hours = 9",
-        "DELETE FROM shop_supplier",
-        "UPDATE supplier SET name = 'second'",
-        "UPDATE safe SET cents = 2",
-        "DELETE FROM safe",
-        "UPDATE item SET cents = 2",
-        "UPDATE item SET shop_id = 0",
-        "UPDATE item SET supplier_number = 1",
-        "DELETE FROM item_tags; DELETE FROM item",
-        "UPDATE item_tags SET tags = 'old'"
-      })
-  void eachChangeIsSeenUnderTheLockAndNotWrittenBack(String change) {
-    String stale = describe(shop);
-    jdbc.execute(change);
-    String current = stored();
-    assertThat(current).isNotEqualTo(stale);
-    service.locked(() -> assertThat(describe(shop)).isEqualTo(current));
-    assertThat(stored()).isEqualTo(current);
+  private void deposit() {
+    account().balance++;
   }
 
-  @Test
-  void aSortedCollectionFollowsItsElements() {
-    jdbc.update("UPDATE item SET shop_id = 0, cents = number");
-    service.locked(
-        () ->
-            assertThat(shop.items).extracting(it -> it.code.number()).containsExactly(0L, 1L, 2L));
-    jdbc.update("UPDATE item SET cents = -number");
-    service.locked(
-        () ->
-            assertThat(shop.items).extracting(it -> it.code.number()).containsExactly(2L, 1L, 0L));
-  }
-
-  @Test
-  void theUnchangedChildrenOfAReloadedEntityKeepTheirObjects() {
-    Price content = shop.safe.content;
-    Price price = shop.items.get(0).price;
-    Set<String> tags = shop.items.get(0).tags;
-    jdbc.update("UPDATE shop SET rent = 2, version = version + 1");
-    service.locked(
-        () -> {
-          content.cents = 5;
-          price.cents = 7;
-          tags.add("red");
-        });
-    assertThat(stored()).contains("safe 5", "item 7", "red");
-  }
-
-  @ParameterizedTest
-  @ValueSource(strings = {"update", "update a child", "update a collection", "delete"})
-  void aWriteOfAnOlderVersionFailsEvenInALaterCall(String write) {
-    Item item = shop.items.get(0);
-    for (int i = 0; i < 2; i++) {
-      jdbc.execute("UPDATE shop SET version = version + 1; UPDATE item SET version = version + 1");
-      service.locked(() -> assertThat(describe(shop)).isEqualTo(stored()));
-    }
-    String before = stored();
-    Runnable work =
-        switch (write) {
-          case "update" -> () -> shop.rent = BigDecimal.TEN;
-          case "update a child" -> () -> item.price.cents++;
-          case "update a collection" -> () -> shop.queue.add("c");
-          default -> () -> entities.remove(shop);
-        };
-    assertThatThrownBy(() -> service.locked(work))
-        .isInstanceOf(OptimisticLockingFailureException.class);
-    assertThat(stored()).isEqualTo(before);
-    service.locked(() -> entities.find(Shop.class, 0L).address.city = "a retry");
-    assertThat(stored()).contains("a retry");
-  }
-
-  @Test
-  void anEntityWhoseIdIsAnAssociationIsReadAnew() {
-    var query = entities.createQuery("FROM sign", Sign.class);
-    jdbc.update("INSERT INTO sign (shop_id, text) VALUES (0, 'open')");
-    assertThat(query.getSingleResult().text).isEqualTo("open");
-    jdbc.update("UPDATE sign SET text = 'closed'");
-    service.locked(() -> assertThat(query.getSingleResult().text).isEqualTo("closed"));
-  }
-
-  @Test
-  void anEntityThatTheWorkRefreshesCanBeWritten() {
-    jdbc.update("UPDATE shop SET version = version + 1");
-    service.locked(
-        () -> {
-          entities.refresh(shop);
-          shop.address.city = "Bonn";
-        });
-    assertThat(stored()).contains("Bonn");
-  }
-
-  private String stored() {
-    try (EntityManager other = factory.createEntityManager()) {
-      return describe(other.find(Shop.class, 0L));
-    }
-  }
-
-  private static List<Object> parts(Shop it) {
-    return List.of(it.address, it.address.phones, it.logo, it.items, it.hours, it.safe.content);
-  }
-
-  /** Loads and prints all that the shop has. */
-  private static String describe(Shop it) {
-    var ids = it.items.stream().map(OpenInViewTest::describe).sorted().toList();
-    return Stream.of(
-            it.version,
-            it.rent,
-            it.logo[0],
-            ((Kiosk) it).corner,
-            it.address.city,
-            it.address.phones,
-            it.safe == null ? null : "safe " + it.safe.content.cents,
-            ids,
-            it.suppliers.stream().map(supplier -> unproxy(supplier).name).toList(),
-            it.queue,
-            it.hours)
-        .toList()
-        .toString();
-  }
-
-  private static String describe(Item it) {
-    return "item %s %s %s %s"
-        .formatted(it.price.cents, it.version, it.tags, unproxy(it.supplier).number);
-  }
-
-  private static Supplier unproxy(Supplier it) {
-    return Hibernate.unproxy(it, Supplier.class);
+  private long balance() {
+    return jdbc.queryForObject("SELECT balance FROM account", Long.class);
   }
 }

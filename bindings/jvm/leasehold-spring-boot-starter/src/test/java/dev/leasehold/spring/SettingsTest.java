@@ -14,6 +14,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -218,18 +219,17 @@ class SettingsTest {
   }
 
   @Test
-  void aRedisFactoryThatHidesItsServerGetsAWarning(CapturedOutput log) {
-    var settings = runner("leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT");
-    settings.run(it -> assertThat(log).doesNotContain("RedisConnectionFactory"));
+  void aRedisFactoryThatHidesItsServerIsRefusedUnlessThePropertiesNameOne() {
     var hidden = new ProxyFactory(new Object());
     hidden.addInterface(RedisConnectionFactory.class);
-    settings
-        .withBean(
-            "redisConnectionFactory",
-            RedisConnectionFactory.class,
-            () -> (RedisConnectionFactory) hidden.getProxy())
+    Supplier<RedisConnectionFactory> factory = () -> (RedisConnectionFactory) hidden.getProxy();
+    runner("leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT")
+        .withBean("redisConnectionFactory", RedisConnectionFactory.class, factory)
         .run(it -> assertThat(it).hasNotFailed());
-    assertThat(log).containsPattern("WARN .*RedisConnectionFactory");
+    // If it were accepted, the client would fail for its TTL before it dials that host.
+    runner("leasehold.store=redis $R.database=0 leasehold.default-ttl=0s")
+        .withBean("redisConnectionFactory", RedisConnectionFactory.class, factory)
+        .run(it -> assertRefused(it.getStartupFailure(), "own localhost"));
   }
 
   @Test

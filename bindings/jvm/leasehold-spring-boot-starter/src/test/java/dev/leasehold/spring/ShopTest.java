@@ -51,6 +51,7 @@ class ShopTest {
             "--server.port=0",
             "--spring.datasource.url=" + url,
             "--spring.datasource.username=" + server.getUserInfo(),
+            "--spring.jpa.open-in-view=false",
             "--leasehold.store=datasource",
             "--leasehold.default-ttl=6s");
     try (var a = new Node(Shop.class, settings);

@@ -226,13 +226,14 @@ class StarterTest {
   }
 
   @Test
-  void aMinimumHoldThatCannotWorkIsReportedAtStartup(CapturedOutput log) {
-    var weekly = runner.withUserConfiguration(Weekly.class);
-    weekly.run(context -> assertThat(context).hasNotFailed());
-    assertThat(log).containsPattern("ERROR StartupCheck: task .*Weekly.run will never run");
-    weekly
-        .withPropertyValues("leasehold.fail-fast=true")
-        .run(it -> assertThat(it).getFailure().hasMessageContaining("lockAtLeastFor"));
+  void aMinimumHoldThatCannotWorkFailsTheStartup() {
+    runner
+        .withUserConfiguration(Weekly.class)
+        .run(
+            it ->
+                assertThat(it)
+                    .getFailure()
+                    .hasMessageContainingAll("Weekly.run", "lockAtLeastFor"));
   }
 
   @EnableSchedulerLock(defaultLockAtMostFor = "7d")

@@ -120,9 +120,7 @@ class WithLockTest {
 
   /** Versions exclude each other only while they compute the same names. */
   @Test
-  void aListOrARecordNamesTheLockOfItsText() throws Exception {
-    assertThat(service.call(List.of(7, 9), LockContext::currentGuard).fencingTokens())
-        .containsOnlyKeys("eu/[7, 9]");
+  void aRecordNamesTheLockOfItsText() throws Exception {
     assertThat(service.call(new Order("a"), LockContext::currentGuard).fencingTokens())
         .containsOnlyKeys("eu/Order[id=a]");
   }
@@ -152,6 +150,8 @@ class WithLockTest {
         };
     assertThatThrownBy(() -> service.call(7, lose)).isInstanceOf(LockLostException.class);
     assertThatThrownBy(() -> service.call(7, Mono::empty))
+        .hasMessageContaining("after the release");
+    assertThatThrownBy(() -> service.call(7, () -> List.of(new CompletableFuture<>())))
         .hasMessageContaining("after the release");
     Thread.currentThread().interrupt();
     assertThatThrownBy(() -> service.ship(new Order("a")))
@@ -188,7 +188,7 @@ class WithLockTest {
           """)
   void aBadTemplateIsRefusedWhenItIsParsed(String template, String reason) throws Exception {
     Method method = Service.class.getMethod("ship", Order.class);
-    assertThatThrownBy(() -> new LockName(template, false, method, Service.class))
+    assertThatThrownBy(() -> new LockName(template, LockName.Place.VALUE, method, Service.class))
         .hasMessageContaining(reason);
   }
 
@@ -233,6 +233,9 @@ class WithLockTest {
       return new CompletableFuture<>();
     }
 
+    @WithLock(value = "a", idleTimeout = "0s")
+    public void badIdleTimeout() {}
+
     @WithLock(value = "a", waitFor = "soon")
     public void badDuration() {}
   }
@@ -240,7 +243,7 @@ class WithLockTest {
   @Test
   void aMethodThatCannotBeLockedIsRefusedByName() {
     assertThat(Unsupported.class.getDeclaredMethods())
-        .hasSize(11)
+        .hasSize(12)
         .allSatisfy(
             method -> {
               WithLock it = AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class);

@@ -20,7 +20,13 @@ public interface GuardObserver {
   /** A guard is about to reach its caller. */
   default void opened(Leasehold client, Guard guard) {}
 
-  /** A transaction has claimed with the guard's tokens. */
+  /** It follows {@link #opened} for a mutex or a read lock: earlier reads may be stale. */
+  default void protectionBegan(Guard guard) {}
+
+  /** This thread ends its work under a mutex, so the next holder can read what is committed. */
+  default void exclusionEnded(Guard guard) {}
+
+  /** This thread's transaction has claimed with the guard's tokens. */
   default void claimed(Guard guard) {}
 
   /** The guard was closed, as opposed to handed over. */

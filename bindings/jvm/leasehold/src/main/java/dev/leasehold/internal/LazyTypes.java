@@ -1,9 +1,13 @@
 package dev.leasehold.internal;
 
+import dev.leasehold.InvalidArgumentException;
 import java.util.Arrays;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import org.jspecify.annotations.Nullable;
 
-/** Recognises results whose work starts only when somebody subscribes. */
+/** Recognises results whose work has not finished, or starts only when somebody consumes them. */
 public final class LazyTypes {
   private static final Set<String> NAMES =
       Set.of(
@@ -16,19 +20,41 @@ public final class LazyTypes {
           "kotlinx.coroutines.flow.Flow",
           "org.reactivestreams.Publisher");
 
+  private static final Set<String> SEQUENCES =
+      Set.of("java.util.stream.BaseStream", "kotlin.sequences.Sequence");
+
   private static final ClassValue<Boolean> IS_LAZY =
       new ClassValue<>() {
         @Override
         protected Boolean computeValue(Class<?> type) {
-          return isAny(type, NAMES);
+          return isAny(type, NAMES) || isAny(type, SEQUENCES);
         }
       };
 
   private LazyTypes() {}
 
-  /** {@return whether {@code type} is a {@code Mono}, a {@code Flux} or their like} */
+  /** {@return whether {@code type} is a {@code Mono}, a {@code Stream} or their like} */
   public static boolean isLazy(Class<?> type) {
     return IS_LAZY.get(type);
+  }
+
+  /** Refuses a result that is unfinished work, or contains some. */
+  public static void requireFinished(@Nullable Object result, String hintForFutures) {
+    for (Object it : Containers.contents(result)) {
+      if (it instanceof Future<?> future ? !isDone(future) : isLazy(it.getClass())) {
+        throw new InvalidArgumentException(
+            "the work returned a %s, which would run after the release"
+                .formatted(it.getClass().getName()),
+            isAny(it.getClass(), SEQUENCES)
+                ? "collect it under the lock, as with toList()"
+                : hintForFutures);
+      }
+    }
+  }
+
+  /** {@return whether it is done} A minimal stage refuses to tell, but its copy does not. */
+  public static boolean isDone(Future<?> future) {
+    return (future instanceof CompletableFuture<?> it ? it.toCompletableFuture() : future).isDone();
   }
 
   /** {@return whether {@code type} or a supertype has one of these names} */

@@ -1,4 +1,6 @@
-/** What the library shares with its Spring Boot starter. It can change in any release. */
+/**
+ * What the library shares with its starter and its ShedLock provider. It can change in any release.
+ */
 @NullMarked
 package dev.leasehold.internal;
 

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.LockLostException;
 import dev.leasehold.UnsupportedFeatureException;
 import dev.leasehold.internal.GuardObserver;
 import java.sql.Connection;
@@ -42,22 +43,34 @@ public final class Fences {
   /**
    * Records the fencing tokens of all the guard's names, and makes other claims wait until this
    * transaction ends. Call it before the transaction reads anything, and roll back if it throws.
-   * PostgreSQL ends the transaction if it is idle for the guard's TTL.
+   * PostgreSQL ends the transaction after its {@link ClaimOption#idleTimeout}, which by default is
+   * 15 minutes or the guard's TTL, whichever is longer.
    *
-   * @throws StaleTokenException if a later holder has claimed one of the names
+   * @throws StaleTokenException if a later holder has claimed one of the names; on PostgreSQL, the
+   *     transaction can then no longer commit
+   * @throws LockLostException in the same way, if the guard no longer holds its lock
    * @throws InvalidArgumentException if the connection is in autocommit mode, the table is missing,
    *     or the transaction may read stale rows
    * @throws UnsupportedFeatureException for any other database
    */
   public static void claim(Connection connection, Guard guard, ClaimOption... options)
       throws SQLException {
-    claim(connection, guard.fencingTokens(), guard.ttl(), List.of(options));
+    List<ClaimOption> all = List.of(options);
+    Duration idle =
+        ClaimOption.idleTimeoutOf(all).orElseGet(() -> ClaimOption.defaultIdleTimeout(guard));
+    try {
+      claim(connection, guard.fencingTokens(), idle, all);
+      // Second, because the database knows more: whether there is a successor.
+      guard.check();
+    } catch (LockLostException lost) {
+      throw aborting(connection, lost);
+    }
     GuardObserver.ALL.forEach(it -> it.claimed(guard));
   }
 
   /**
    * As {@link #claim(Connection, Guard, ClaimOption...)}, with a fencing token for each resource
-   * and without the idle timeout.
+   * and without a default for the idle timeout.
    */
   public static void claim(Connection connection, Map<String, Long> tokens, ClaimOption... options)
       throws SQLException {
@@ -71,7 +84,12 @@ public final class Fences {
             token + " is not a fencing token: they range from 1 to 2^53", null);
       }
     }
-    claim(connection, tokens, null, List.of(options));
+    List<ClaimOption> all = List.of(options);
+    try {
+      claim(connection, tokens, ClaimOption.idleTimeoutOf(all).orElse(null), all);
+    } catch (StaleTokenException stale) {
+      throw aborting(connection, stale);
+    }
   }
 
   /**
@@ -85,6 +103,21 @@ public final class Fences {
     } else {
       execute(connection, dialect.table());
     }
+  }
+
+  /**
+   * Keeps the transaction from committing, in case the caller swallows {@code lost}. A rollback
+   * would not do, because the next statement would begin a transaction without any claim.
+   */
+  private static LockLostException aborting(Connection db, LockLostException lost) {
+    try {
+      if (Dialect.of(db).equals(Dialect.POSTGRES)) {
+        execute(db, "SELECT CAST('the claim was rejected' AS integer)");
+      }
+    } catch (SQLException intended) {
+      // Any error aborts a transaction of PostgreSQL.
+    }
+    return lost;
   }
 
   /** A compatible database may not allow DDL inside a savepoint. */
@@ -117,7 +150,7 @@ public final class Fences {
   }
 
   private static void claim(
-      Connection db, Map<String, Long> tokens, @Nullable Duration ttl, List<ClaimOption> options)
+      Connection db, Map<String, Long> tokens, @Nullable Duration idle, List<ClaimOption> options)
       throws SQLException {
     Dialect dialect = Dialect.of(db);
     if (db.getAutoCommit()) {
@@ -134,7 +167,7 @@ public final class Fences {
         Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
     try {
       for (var it : tokens.entrySet().stream().sorted(Map.Entry.comparingByKey(byUtf8)).toList()) {
-        raiseMark(db, dialect, it.getKey(), it.getValue(), ttl);
+        raiseMark(db, dialect, it.getKey(), it.getValue(), idle);
       }
     } catch (SQLException error) {
       if (!isMissingTable(error)) {
@@ -174,15 +207,15 @@ public final class Fences {
   }
 
   private static void raiseMark(
-      Connection db, Dialect dialect, String name, long token, @Nullable Duration ttl)
+      Connection db, Dialect dialect, String name, long token, @Nullable Duration idle)
       throws SQLException {
     // MySQL's column is binary, so a string would depend on the connection's character set.
     Object resource = dialect.equals(Dialect.MYSQL) ? name.getBytes(UTF_8) : name;
     Long seen;
     try {
       seen =
-          dialect.equals(Dialect.POSTGRES) && ttl != null
-              ? mark(db, Dialect.POSTGRES_TIMED_CLAIM, resource, token, "" + ttl.toMillis())
+          dialect.equals(Dialect.POSTGRES) && idle != null
+              ? mark(db, Dialect.POSTGRES_TIMED_CLAIM, resource, token, "" + idle.toMillis())
               : mark(db, dialect.claim(), resource, token);
     } catch (SQLIntegrityConstraintViolationException duplicate) {
       if (!dialect.equals(Dialect.H2)) {

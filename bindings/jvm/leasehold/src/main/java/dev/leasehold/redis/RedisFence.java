@@ -46,6 +46,7 @@ public final class RedisFence {
    * the first read, and write through the claim.
    *
    * @throws StaleTokenException if a later holder has claimed the guard's name
+   * @throws dev.leasehold.LockLostException if the guard no longer holds its lock
    * @throws InvalidArgumentException if the guard has several names or a name with braces, or if
    *     the client has a key prefix or is in a pipeline or a {@code MULTI}
    */
@@ -56,7 +57,10 @@ public final class RedisFence {
           "a claim in Redis covers one resource, not " + names.size(),
           "claim each one with claim(name, guard.fencingTokens().get(name))");
     }
-    return claim(names.iterator().next(), guard.fencingToken());
+    RedisClaim claim = claim(names.iterator().next(), guard.fencingToken());
+    // Second, because Redis knows more: whether there is a successor.
+    guard.check();
+    return claim;
   }
 
   /** As {@link #claim(Guard)}, for a resource that need not have its lock's name. */

@@ -2,10 +2,12 @@ package dev.leasehold.jdbc;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatExceptionOfType;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
+import dev.leasehold.LockLostException;
 import java.net.URI;
 import java.sql.Connection;
 import java.sql.DriverManager;
@@ -92,6 +94,19 @@ abstract class EveryDatabase {
       Map<String, Long> tokens = guard.fencingTokens();
       assertThat(marks()).containsExactly(tokens.get("a"), tokens.get("b"));
     }
+  }
+
+  @Test
+  void aGuardThatKnowsOfItsLossCannotClaimAndASuccessorMakesItStale() throws Exception {
+    Connection db = open();
+    Guard guard = locks.lock("a").acquire();
+    locks.simulateLoss("a");
+    guard.awaitLoss();
+    assertThatThrownBy(() -> Fences.claim(db, guard)).isExactlyInstanceOf(LockLostException.class);
+    db.rollback();
+    Fences.claim(db, Map.of("a", guard.fencingToken() + 1));
+    db.commit();
+    assertThatThrownBy(() -> Fences.claim(db, guard)).isInstanceOf(StaleTokenException.class);
   }
 
   @Test

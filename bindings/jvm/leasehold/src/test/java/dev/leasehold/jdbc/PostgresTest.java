@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatExceptionOfType;
 
 import dev.leasehold.Guard;
+import dev.leasehold.LockLostException;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -13,6 +14,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -52,8 +54,9 @@ class PostgresTest extends EveryDatabase {
   @Test
   void aHolderPausedAfterItsClaimDoesNotBlockItsSuccessor() throws Exception {
     Connection paused = open();
-    Guard old = locks.lock("a").withTtl(Duration.ofSeconds(2)).withRenew(false).acquire();
-    Fences.claim(paused, old);
+    Guard old = locks.lock("a").acquire();
+    Fences.claim(paused, old, ClaimOption.idleTimeout(Duration.ofSeconds(2)));
+    locks.simulateLoss("a");
     Connection db = open();
     sql(db, "SET lock_timeout = '60s'");
     try (Guard guard = locks.lock("a").acquire()) {
@@ -66,20 +69,45 @@ class PostgresTest extends EveryDatabase {
   }
 
   @Test
-  void theIdleTimeoutLastsForTheTransactionEvenIfTheClaimIsStale() throws Exception {
+  void theIdleTimeoutIsItsOptionOrElseAQuarterOfAnHourOrTheTtl() throws Exception {
     String timeout =
         "SELECT setting FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
     Connection db = open();
-    try (Guard guard = locks.lock("a").withTtl(Duration.ofSeconds(77)).acquire()) {
+    try (Guard guard = locks.lock("a").withTtl(Duration.ofSeconds(77)).acquire();
+        Guard longer = locks.lock("b").withTtl(Duration.ofHours(1)).acquire()) {
       Fences.claim(db, guard);
-      assertThat(sql(db, timeout)).containsExactly(77_000L);
+      assertThat(sql(db, timeout)).containsExactly(900_000L);
+      Fences.claim(db, longer);
+      assertThat(sql(db, timeout)).containsExactly(3_600_000L);
+      Fences.claim(db, longer, ClaimOption.idleTimeout(Duration.ofSeconds(88)));
+      assertThat(sql(db, timeout)).containsExactly(88_000L);
       db.commit();
-      Fences.claim(db, Map.of("a", 1L << 53));
+      Fences.claim(db, guard.fencingTokens());
       assertThat(sql(db, timeout)).containsExactly(0L);
-      // A rejected claim locks the row too.
-      assertThatExceptionOfType(StaleTokenException.class)
-          .isThrownBy(() -> Fences.claim(db, guard));
-      assertThat(sql(db, timeout)).containsExactly(77_000L);
+      Fences.claim(db, guard.fencingTokens(), ClaimOption.idleTimeout(Duration.ofDays(24)));
+      assertThat(sql(db, timeout)).containsExactly(Duration.ofDays(24).toMillis());
+    }
+    for (Duration it : List.of(Duration.ZERO, Duration.ofSeconds(-1), Duration.ofDays(25))) {
+      refused(() -> ClaimOption.idleTimeout(it), "idle timeout", "longest pause");
+    }
+  }
+
+  @Test
+  void aRejectedClaimAbortsItsTransactionAndBlocksNobody() throws Exception {
+    Guard former = locks.lock("a").acquire();
+    former.close();
+    Connection db = open();
+    // First its guard knows of the loss, and then the database knows a successor.
+    for (int deposits = 1; deposits <= 2; deposits++) {
+      assertThatExceptionOfType(LockLostException.class).isThrownBy(() -> Fences.claim(db, former));
+      Connection successor = open();
+      sql(successor, "SET lock_timeout = '60s'");
+      deposit(successor, Map.of("a", 1L << 53));
+      successor.commit();
+      assertThatExceptionOfType(SQLException.class)
+          .isThrownBy(() -> sql(db, "UPDATE accounts SET balance = 100"));
+      db.rollback();
+      assertThat(balance(admin)).isEqualTo(deposits);
     }
   }
 

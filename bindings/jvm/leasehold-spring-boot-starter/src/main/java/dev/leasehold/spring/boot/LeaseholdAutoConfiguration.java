@@ -103,7 +103,7 @@ public final class LeaseholdAutoConfiguration {
 
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(TransactionOperations.class)
-    static class Warnings {
+    static class TransactionChecks {
       @Bean
       @Lazy(false)
       EarlyReleases leaseholdEarlyReleases() {
@@ -121,9 +121,8 @@ public final class LeaseholdAutoConfiguration {
   @ConditionalOnClass({LockProvider.class, SchedulerLock.class})
   static class ScheduledTasks {
     @Bean
-    SchedulerLockCheck leaseholdSchedulerLockCheck(
-        ConfigurableListableBeanFactory beans, LeaseholdProperties properties) {
-      return new SchedulerLockCheck(beans, properties.failFast());
+    SchedulerLockCheck leaseholdSchedulerLockCheck(ConfigurableListableBeanFactory beans) {
+      return new SchedulerLockCheck(beans);
     }
   }
 

@@ -8,6 +8,7 @@ import dev.leasehold.spring.boot.StoreAddress.Details;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.springframework.boot.ssl.SslBundle;
 import org.springframework.boot.ssl.SslStoreBundle;
 import org.springframework.context.ApplicationContext;
@@ -39,8 +40,14 @@ final class RedisAddress {
     }
     Details mode = sentinel.or(() -> cluster).or(() -> details.get("getStandalone")).orElseThrow();
     boolean hasTls = hasTls(context, details, mode);
+    boolean isDefault =
+        mode.text("getHost").equals("localhost")
+            && mode.text("getPort").equals("6379")
+            && Stream.of("spring.data.redis.host", "spring.data.redis.url")
+                .noneMatch(context.getEnvironment()::containsProperty);
     requireFactory(
         context,
+        isDefault,
         it ->
             (hasTls || !isSet(it, "isUseSsl"))
                 && (sentinel.isPresent() || cluster.isPresent() || connectsTo(it, mode)));
@@ -58,20 +65,19 @@ final class RedisAddress {
   }
 
   /** An application's own factory or customizer need not follow the connection details. */
-  private static void requireFactory(ApplicationContext context, Predicate<Details> agrees) {
+  private static void requireFactory(
+      ApplicationContext context, boolean isDefault, Predicate<Details> agrees) {
     String name = "org.springframework.data.redis.connection.RedisConnectionFactory";
     Class<?> type = ClassUtils.resolveClassName(name, context.getClassLoader());
     List<Details> factories = context.getBeanProvider(type).stream().map(Details::new).toList();
     // Only Lettuce's and Jedis's expose their settings.
     List<Details> readable =
         factories.stream().filter(it -> it.get("isUseSsl").isPresent()).toList();
-    if (readable.isEmpty() && !factories.isEmpty()) {
-      StartupCheck.LOG.warn(
-          "leasehold.store=redis uses spring.data.redis, whose default host is localhost, and"
-              + " cannot tell whether the application's RedisConnectionFactory {} has the same"
-              + " server; {}",
-          factories.get(0).value().getClass().getName(),
-          USE_URL);
+    if (readable.isEmpty() && !factories.isEmpty() && isDefault) {
+      throw new InvalidArgumentException(
+          "leasehold.store=redis cannot read the settings of the RedisConnectionFactory %s, and would lock on each host's own localhost"
+              .formatted(factories.get(0).value().getClass().getName()),
+          "set spring.data.redis.host, or " + USE_URL);
     } else if (!readable.isEmpty() && readable.stream().noneMatch(agrees)) {
       throw new InvalidArgumentException(
           "the application's RedisConnectionFactory has another server, database or TLS setting"

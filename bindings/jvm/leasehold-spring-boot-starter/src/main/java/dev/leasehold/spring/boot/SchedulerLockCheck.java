@@ -18,8 +18,8 @@ import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
-/** Reports at start-up a task whose {@code lockAtLeastFor} would fail each time that it fires. */
-record SchedulerLockCheck(ConfigurableListableBeanFactory beans, boolean failFast)
+/** Refuses at start-up a task whose {@code lockAtLeastFor} would fail each time that it fires. */
+record SchedulerLockCheck(ConfigurableListableBeanFactory beans)
     implements SmartInitializingSingleton {
   @Override
   public void afterSingletonsInstantiated() {
@@ -59,12 +59,9 @@ record SchedulerLockCheck(ConfigurableListableBeanFactory beans, boolean failFas
           .ifPresent(it -> locks.lock("sample").withAtLeast(it));
     } catch (InvalidArgumentException refusal) {
       String message =
-          "task %s will never run, because of its lockAtLeastFor: %s"
+          "task %s would never run, because of its lockAtLeastFor: %s"
               .formatted(ClassUtils.getQualifiedMethodName(method), refusal.getMessage());
-      if (failFast) {
-        throw new IllegalStateException(message, refusal);
-      }
-      StartupCheck.LOG.error("{}", message);
+      throw new IllegalStateException(message, refusal);
     } catch (RuntimeException unreadable) {
       // ShedLock reports it when the task fires, or its name depends on the arguments.
     }

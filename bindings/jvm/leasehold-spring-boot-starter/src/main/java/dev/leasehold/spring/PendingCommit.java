@@ -1,0 +1,78 @@
+package dev.leasehold.spring;
+
+import static org.springframework.transaction.support.TransactionSynchronizationManager.getSynchronizations;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isCurrentTransactionReadOnly;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
+
+import dev.leasehold.Guard;
+import java.util.Collections;
+import java.util.Optional;
+import java.util.Set;
+import java.util.WeakHashMap;
+import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.support.TransactionSynchronization;
+
+/** What locks have done in one writing transaction. It is suspended with that transaction. */
+final class PendingCommit implements TransactionSynchronization {
+  /** Weak, because a long transaction can have many locked calls in it. */
+  private final Set<Guard> claimed = Collections.newSetFromMap(new WeakHashMap<>());
+
+  private boolean hasClaimed;
+  private @Nullable RuntimeException veto;
+
+  private PendingCommit() {}
+
+  /** That of this thread's transaction, unless there is none or it is read-only. */
+  static Optional<PendingCommit> current() {
+    if (!isSynchronizationActive()
+        || !isActualTransactionActive()
+        || isCurrentTransactionReadOnly()) {
+      return Optional.empty();
+    }
+    PendingCommit it = existing().orElseGet(PendingCommit::new);
+    registerSynchronization(it);
+    return Optional.of(it);
+  }
+
+  /** The same, but only if a lock has left a note for that transaction. */
+  static Optional<PendingCommit> existing() {
+    return isSynchronizationActive()
+        ? getSynchronizations().stream()
+            .filter(PendingCommit.class::isInstance)
+            .map(PendingCommit.class::cast)
+            .findFirst()
+        : Optional.empty();
+  }
+
+  void claim(Guard guard) {
+    claimed.add(guard);
+    hasClaimed = true;
+  }
+
+  boolean hasClaimed(Guard guard) {
+    return claimed.contains(guard);
+  }
+
+  boolean hasClaimedAny() {
+    return hasClaimed;
+  }
+
+  /**
+   * Makes the commit roll back and throw {@code reason}. After a {@code TransactionException},
+   * Spring would not roll back.
+   */
+  void veto(RuntimeException reason) {
+    if (veto == null) {
+      veto = reason;
+    }
+  }
+
+  @Override
+  public void beforeCommit(boolean readOnly) {
+    if (veto != null) {
+      throw veto;
+    }
+  }
+}

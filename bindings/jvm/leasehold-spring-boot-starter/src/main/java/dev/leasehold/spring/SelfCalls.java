@@ -1,0 +1,165 @@
+package dev.leasehold.spring;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.springframework.asm.ClassReader;
+import org.springframework.asm.ClassVisitor;
+import org.springframework.asm.MethodVisitor;
+import org.springframework.asm.Opcodes;
+import org.springframework.asm.SpringAsmInfo;
+import org.springframework.asm.Type;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.util.ClassUtils;
+
+/** Refuses a bean that calls a {@link WithLock} method on {@code this}, and so past its proxy. */
+final class SelfCalls {
+  private final Class<?> beanClass;
+  private final List<Method> methods = new ArrayList<>();
+  private final List<Call> calls = new ArrayList<>();
+
+  /** A constructor has no {@code caller}. */
+  private record Call(@Nullable Method caller, Class<?> callerClass, String signature) {}
+
+  private SelfCalls(Class<?> beanClass) {
+    this.beanClass = beanClass;
+    for (Class<?> type : supertypes(beanClass).distinct().toList()) {
+      methods.addAll(List.of(type.getDeclaredMethods()));
+      read(type, type);
+      Stream.of(type.getNestMembers())
+          .filter(it -> it.isAnonymousClass() && type.equals(it.getEnclosingClass()))
+          .forEach(it -> read(it, type));
+    }
+  }
+
+  static void refuse(Method locked, Class<?> beanClass) {
+    // In the default methods of a repository or of a client, `this` is the proxy.
+    if (!beanClass.isInterface()) {
+      new SelfCalls(beanClass)
+          .unlockedCaller(locked, locks(locked), new HashSet<>())
+          .ifPresent(
+              caller -> {
+                throw new IllegalArgumentException(
+                    caller
+                        + " calls it on this, which bypasses the proxy and takes no lock; move"
+                        + " the call to another bean, or lock the caller too");
+              });
+    }
+  }
+
+  /** Follows lambdas and private methods up to a method that others can call. */
+  private Optional<String> unlockedCaller(Method callee, Set<String> needed, Set<Method> seen) {
+    for (Call call : callsOf(callee)) {
+      Method caller = call.caller();
+      if (caller == null) {
+        return Optional.of("the constructor of " + call.callerClass().getSimpleName());
+      }
+      if (!seen.add(caller) || !runsOnTarget(caller)) {
+        continue;
+      }
+      if (isPrivate(caller) && (caller.isSynthetic() || !callsOf(caller).isEmpty())) {
+        Optional<String> outer = unlockedCaller(caller, needed, seen);
+        if (outer.isPresent()) {
+          return outer;
+        }
+      } else if (!locks(caller).containsAll(needed)) {
+        return Optional.of(call.callerClass().getSimpleName() + "." + caller.getName());
+      }
+    }
+    return Optional.empty();
+  }
+
+  private List<Call> callsOf(Method callee) {
+    if (isPrivate(callee)) {
+      return calls.stream()
+          .filter(it -> it.callerClass().equals(callee.getDeclaringClass()))
+          .filter(it -> it.signature().equals(signature(callee)))
+          .toList();
+    }
+    Set<String> signatures =
+        methods.stream()
+            .filter(it -> AnnotatedMethods.leadsTo(it, callee, beanClass))
+            .map(SelfCalls::signature)
+            .collect(Collectors.toSet());
+    return calls.stream().filter(it -> signatures.contains(it.signature())).toList();
+  }
+
+  /** A final method and a bridge run on the proxy, and an overridden one may never run. */
+  private boolean runsOnTarget(Method method) {
+    return isPrivate(method)
+        || (!Modifier.isFinal(method.getModifiers())
+            && !method.isBridge()
+            && AnnotatedMethods.leadsTo(method, method, beanClass));
+  }
+
+  /**
+   * The method's lock names without their expressions. A caller that has the callee's probably
+   * holds its lock, and could not call the proxy, because locks are not reentrant.
+   */
+  private static Set<String> locks(Method method) {
+    return Stream.ofNullable(AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class))
+        .flatMap(it -> Stream.concat(Stream.of(it.value()), Stream.of(it.names())))
+        .filter(it -> !it.isEmpty())
+        .map(it -> it.replaceAll("#\\{[^}]*}", "#{}"))
+        .collect(Collectors.toSet());
+  }
+
+  /** Reads {@code type}, which is {@code owner} or an anonymous class in one of its methods. */
+  private void read(Class<?> type, Class<?> owner) {
+    boolean isOwner = type.equals(owner);
+    var visitor =
+        new ClassVisitor(SpringAsmInfo.ASM_VERSION) {
+          @Override
+          public @Nullable MethodVisitor visitMethod(
+              int access, String name, String descriptor, String generic, String[] thrown) {
+            Method caller = isOwner ? declared(type, name + descriptor) : type.getEnclosingMethod();
+            return (access & Opcodes.ACC_STATIC) != 0
+                ? null
+                : new ReceiverTracker(isOwner, it -> calls.add(new Call(caller, owner, it)));
+          }
+        };
+    try (InputStream bytes = type.getResourceAsStream(ClassUtils.getClassFileName(type))) {
+      // A class that was generated at run time has no file.
+      if (bytes != null) {
+        new ClassReader(bytes).accept(visitor, ClassReader.SKIP_DEBUG | ClassReader.SKIP_FRAMES);
+      }
+    } catch (IOException | IllegalArgumentException unreadable) {
+      // As with a newer format than Spring knows. No call is certain then.
+    }
+  }
+
+  private static @Nullable Method declared(Class<?> type, String signature) {
+    return Stream.of(type.getDeclaredMethods())
+        .filter(it -> signature(it).equals(signature))
+        .findFirst()
+        .orElse(null);
+  }
+
+  /** The class and its supertypes, except those of the JDK. */
+  private static Stream<Class<?>> supertypes(Class<?> type) {
+    if (type.getName().startsWith("java.")) {
+      return Stream.empty();
+    }
+    Stream<Class<?>> parents =
+        Stream.concat(
+            Stream.<Class<?>>ofNullable(type.getSuperclass()), Stream.of(type.getInterfaces()));
+    return Stream.concat(Stream.of(type), parents.flatMap(SelfCalls::supertypes));
+  }
+
+  private static String signature(Method method) {
+    return method.getName() + Type.getMethodDescriptor(method);
+  }
+
+  private static boolean isPrivate(Method method) {
+    return Modifier.isPrivate(method.getModifiers());
+  }
+}

@@ -1,0 +1,8 @@
+package dev.leasehold;
+
+/** Whom a holder excludes. */
+enum Mode {
+  EXCLUSIVE,
+  READ,
+  PERMIT
+}
