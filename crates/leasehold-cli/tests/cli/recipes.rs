@@ -158,7 +158,7 @@ fn the_ci_pipeline_keeps_its_lock_between_steps() {
     }
     // GitHub decodes `%25` in a workflow command.
     let mask = log.lines().find_map(|it| it.strip_prefix("::add-mask::"));
-    let exported = std::fs::read_to_string(store.path().join("vars")).unwrap();
+    let exported = fs::read_to_string(store.path().join("vars")).unwrap();
     assert!(exported.contains("%25"), "{exported}");
     assert_eq!(
         exported,

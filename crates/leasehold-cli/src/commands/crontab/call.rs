@@ -20,7 +20,7 @@ use super::{
     notice::{Listener, Notifier},
 };
 use crate::{
-    cli::{CrontabCall, Global},
+    cli::{CrontabCall, Global, Run},
     commands::{self, periodic},
     exit::{Exit, Problem, Scheme},
     os,
@@ -94,13 +94,7 @@ pub(super) async fn run(
     run.schedule.now = by_hand;
     run.schedule.logs_busy_skips = !once;
     // Before the lock, so that the occurrence is left to a host that has the directory.
-    if let Err(problem) = home::require_directory() {
-        if let Some(job) = periodic::Job::of(&run, reporter)? {
-            let record = Box::pin(job.record_failure(&problem, global));
-            wait::unless_signalled(&mut signals, record).await;
-        }
-        return Err(problem);
-    }
+    require_home(&run, global, reporter, &mut signals).await?;
     if !once {
         output::events::note_blocked_jobs();
     }
@@ -176,4 +170,21 @@ pub(super) fn is_throttled(cron: &Cron, now: SystemTime) -> bool {
         && cron
             .next_after(before_interval)
             .is_ok_and(|first| first.at < current.at)
+}
+
+/// Fails the job, also in its record, if its `HOME` is no directory.
+async fn require_home(
+    run: &Run,
+    global: &Global,
+    reporter: &Reporter,
+    signals: &mut Signals,
+) -> Result<(), Problem> {
+    let Err(problem) = home::require_directory() else {
+        return Ok(());
+    };
+    if let Some(job) = periodic::Job::of(run, reporter)? {
+        let record = Box::pin(job.record_failure(&problem, global));
+        wait::unless_signalled(signals, record).await;
+    }
+    Err(problem)
 }

@@ -356,7 +356,7 @@ impl Reconnector {
                 None => None,
             };
             let config = found.as_ref().unwrap_or(&self.config);
-            let open = || Connection::open(config, &self.router, before);
+            let open = || Box::pin(Connection::open(config, &self.router, before));
             match hedge::backed_up(&config.clock, Duration::ZERO, open(), open).await {
                 // Once a connection has worked, a closed one is an outage.
                 Err(failure)
