@@ -1,7 +1,7 @@
 //! A lock whose every write loses to a concurrent one.
 
 use super::{
-    job::{leasehold, stderr, token},
+    job::{leasehold, stderr},
     server, url,
 };
 
@@ -9,12 +9,14 @@ use super::{
 fn a_contended_lock_has_the_status_of_a_busy_one() {
     let server = server(&[]);
     let url = url(&[server.address()]);
-    token(&url, "first");
-    // To a client, a write that changes no row has lost its compare-and-swap.
+    assert!(leasehold(&url, "acquire hot --ttl 10m").status.success());
+    // The trigger plays a rival whose write always comes first.
     server.sql(
-        "CREATE FUNCTION lose() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'; \
-         CREATE TRIGGER lose BEFORE INSERT OR UPDATE ON leasehold.locks FOR EACH ROW \
-         WHEN (NEW.name = 'hot') EXECUTE FUNCTION lose()",
+        "CREATE FUNCTION overtake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         UPDATE leasehold.locks SET version = nextval('leasehold.numbers') WHERE name = 'hot'; \
+         RETURN NULL; END $$; \
+         CREATE TRIGGER overtake BEFORE UPDATE ON leasehold.locks FOR EACH ROW \
+         WHEN (NEW.name = 'hot' AND pg_trigger_depth() = 0) EXECUTE FUNCTION overtake()",
     );
     let output = leasehold(&url, "run hot --wait 2s -- true");
     assert!(stderr(&output).contains("concurrent one"), "{output:?}");

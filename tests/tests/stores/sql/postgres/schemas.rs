@@ -43,7 +43,7 @@ async fn first_clients_with_both_spellings_create_one_lock_table() {
          EXECUTE FUNCTION slow()",
     )
     .await;
-    let start = |url: String| async move { lock_and_release(&connect(&url).await, "x").await };
+    let start = |url: String| async move { connect(&url).await.ping().await.unwrap() };
     let urls = db.spellings().into_iter().cycle().take(4);
     urls.map(start).collect::<JoinSet<_>>().join_all().await;
     let schemas = db.schemas_with_a_table().await;
