@@ -5,8 +5,8 @@
 //! reads, and joins if the queue becomes short enough. Nothing here affects a grant.
 //!
 //! A process sheds only after one of its waits has timed out in a long queue, so a queue that serves
-//! everybody in time keeps its order. A wait that one long hold has used up does not count. The
-//! process goes on until it finds the queue empty, or has no more calls to shed.
+//! everybody in time keeps its order. It goes on until it finds the queue empty, or has no more
+//! calls to shed.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{ops::Range, time::Duration};
@@ -16,10 +16,7 @@ use super::{
     pacing::SHORT_QUEUE,
     progress::{Progress, hand_offs},
 };
-use crate::{
-    Instant, Owner,
-    entry::{Entry, Waiter},
-};
+use crate::{Instant, Owner, entry::Waiter};
 
 #[cfg(test)]
 mod tests;
@@ -38,21 +35,12 @@ const MEMORY: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shedding {
     progress: Progress,
-    /// Its own waiters in the stored queue.
-    joined: BTreeMap<Owner, Joined>,
+    /// Its own waiters in the stored queue, each from its join to the end of its wait.
+    joined: BTreeMap<Owner, Range<Instant>>,
     /// The longest of its waits that have timed out.
     longest_timeout: Duration,
     active_since: Instant,
     active_until: Instant,
-}
-
-/// A wait of this process.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Joined {
-    /// From its join to its end.
-    span: Range<Instant>,
-    /// The longest part of it that has been seen to pass without a grant.
-    stalled: Duration,
 }
 
 /// What a waiter that is about to join has to expect.
@@ -84,18 +72,16 @@ impl Shedding {
         now < self.active_until
     }
 
-    /// Takes in the `entry` that the store has returned, and the `commands` that are applied to it.
-    /// `queue_now` is on the clock of that entry.
+    /// Takes in the `queue` that the store has returned, and the `commands` that are applied to it.
+    /// `queue_now` is on the clock of that queue.
     pub(super) fn observe(
         &mut self,
-        entry: &Entry,
+        queue: &[Waiter],
         commands: &[Command],
         queue_now: Instant,
         conditions: &Conditions,
     ) {
-        let live = Vec::from_iter(entry.queue.iter().filter(|it| it.alive_until > queue_now));
-        let ages = entry.members.iter().map(|it| queue_now - it.granted);
-        let since_grant = ages.min().unwrap_or_default();
+        let live = Vec::from_iter(queue.iter().filter(|it| it.alive_until > queue_now));
         let (now, was_active) = (conditions.now, self.is_active(conditions.now));
         if live.is_empty() || !was_active && live.len() < SHORT_QUEUE {
             return *self = Self::default();
@@ -105,9 +91,6 @@ impl Shedding {
         }
         let still_queued = (live.iter()).filter_map(|it| self.joined.remove_entry(&it.owner));
         self.joined = still_queued.collect();
-        for wait in self.joined.values_mut() {
-            wait.stalled = wait.stalled.max(since_grant.min(now - wait.span.start));
-        }
         let has_stayed = !self.joined.is_empty();
         (self.progress).observe(&live, has_stayed, self.longest_timeout, now);
         let mut pace = self.progress.pace();
@@ -125,23 +108,17 @@ impl Shedding {
     }
 
     /// Notes the joins among `commands`, and returns the longest wait that they end by a timeout.
-    /// One that was mostly stalled behind a holder says nothing about the speed of the queue.
     fn track(&mut self, commands: &[Command], now: Instant) -> Duration {
         let mut longest = Duration::ZERO;
         for command in commands {
             if let Command::Acquire(request) = command
                 && let Some(wait) = request.wait
             {
-                (self.joined.entry(request.owner.clone())).or_insert(Joined {
-                    span: now..wait.give_up,
-                    stalled: Duration::ZERO,
-                });
+                (self.joined.entry(request.owner.clone())).or_insert(now..wait.give_up);
             } else if let Command::Release(owner, _) = command
-                && let Some(Joined { span, stalled }) = self.joined.remove(owner)
-                && span.end <= now
-                && is_much_shorter(stalled, span.end - span.start)
+                && let Some(wait) = self.joined.remove(owner).filter(|it| it.end <= now)
             {
-                longest = longest.max(span.end - span.start);
+                longest = longest.max(wait.end - wait.start);
             }
         }
         longest

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Attempt, ClientId, FencingToken, Label, Mode, Request, Ttl, Wait,
-    register::{Answer, Known, LocalClocks, NameCache, WRITTEN},
+    Attempt, ClientId, Label, Mode, Request, Ttl, Wait,
+    register::{Answer, Known, LocalClocks, NameCache},
     round::{
         NameState,
         tests::{NOW, POSTGRES, clocks, request},
@@ -78,7 +78,7 @@ impl Scene {
         Self { name, stored, now }
     }
 
-    /// One wait of the process has timed out after a second, in which the queue has not got shorter.
+    /// One wait of the process has timed out after a second, in which the queue has not moved.
     fn after_a_timeout(mode: Mode, patience: Duration) -> Self {
         let mut scene = Self::new(mode, patience);
         scene.give_up(1..2, SECOND, SECOND);
@@ -90,10 +90,6 @@ impl Scene {
         let join = |it| waiter(it, Mode::Exclusive, self.now.after(limit));
         assert!(!self.sheds(&Vec::from_iter(owners.clone().map(join))));
         self.now = self.now.after(waited);
-        // The lock has just been granted anew, so no long hold explains a timeout.
-        let holder = &mut self.stored.value.entry.members[0];
-        (holder.token, holder.granted) =
-            (FencingToken::new(holder.token.get() + 1).unwrap(), WRITTEN);
         let leave = |it| Command::Release(request(it).owner, None);
         self.sheds(&Vec::from_iter(owners.map(leave)));
     }

@@ -283,27 +283,6 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_behind_one_long_hold_fails_no_later_call() {
-    let (mut workers, mut scene) = (Scene::new(12), Scene::new(0));
-    workers.wait = 99 * SECOND;
-    (scene.clients, scene.wait) = ([workers.sql.client(98)].into(), 2 * SECOND);
-    let calls = async {
-        for _ in 0..4 {
-            sleep(2 * SECOND).await;
-            let slow = workers.sql.client(99).lock("x").acquire().await.unwrap();
-            sleep(SECOND).await;
-            assert!(scene.clone().call(0).await.granted.is_none());
-            slow.release().await.unwrap();
-            sleep(SECOND).await;
-            let call = scene.clone().call(0).await;
-            let waited = call.granted.expect("the queue is fast again") - call.began;
-            assert!(waited < SECOND, "it has stayed out for {waited:?}");
-        }
-    };
-    tokio::join!(workers.closed_loop(40 * SECOND), calls);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_long_queue_writes_no_heartbeat_for_a_wait_that_ends_before_its_entry() {
     let mut scene = Scene::new(20);
     scene.wait = 7 * SECOND;
