@@ -35,7 +35,7 @@ async fn shares_its_connection(proxy: &Proxy, url: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_renews_on_the_open_connection_when_it_gets_no_other() {
-    let server = MariadbServer::start();
+    let server = MariadbServer::start_with(&[]);
     server.sql("CREATE USER app WITH MAX_USER_CONNECTIONS 1; GRANT ALL ON test.* TO app");
     let proxy = Proxy::start(server.address()).await;
     let url = format!("mysql://app@{}/test", proxy.address());
