@@ -206,7 +206,8 @@ impl Settings {
 
 /// Validates `url`, and says whether it is valid only with a password from elsewhere.
 fn needs_password(url: &str) -> Result<bool, Problem> {
-    match Client::builder().connect_lazy(url) {
+    // The calls apply the prefix and the token base, and this client takes no lock.
+    match Client::builder().variables(|_| None).connect_lazy(url) {
         Ok(_) => Ok(false),
         Err(error) if error.is_caused_by(Cause::MissingPassword) => Ok(true),
         Err(error) => Err(error.into()),
