@@ -199,12 +199,10 @@ async fn a_new_reader_sees_a_crash_within_a_ttl_and_the_recovery_from_a_partitio
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_run_stays_on_record_beyond_a_year() {
+async fn a_hung_run_stays_on_record_beyond_ten_periods() {
     let fleet = Fleet::new();
-    let lock = fleet.client().lock("job").with_ttl(HOUR * 24);
-    let job = lock.once_per(HOUR * 24 * 7).with_record(true);
-    let _run = job.call().await.unwrap();
-    sleep(HOUR * 24 * 400).await;
+    let _run = fleet.job(MINUTE * 2).0.call().await.unwrap();
+    sleep(MINUTE * 45).await;
     assert_eq!(fleet.outcome().await, JobOutcome::Running);
     assert!(fleet.record().await.is_overdue());
     assert_eq!(fleet.entries().await, 2);

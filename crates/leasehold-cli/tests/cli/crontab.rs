@@ -190,7 +190,7 @@ fn the_store_is_required_and_has_one_value_and_its_password_is_never_printed() {
             "is set and empty",
         ),
         (
-            &format!("{url}\nLEASEHOLD_PREFIX='a '"),
+            &format!("{url}\nLEASEHOLD_PREFIX=' a'"),
             "",
             None,
             "white space",

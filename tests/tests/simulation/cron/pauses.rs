@@ -277,7 +277,7 @@ async fn a_short_pause_copies_no_entry() {
         call(&fleet.host(0).await).await.unwrap();
         fleet.pause(10, DAY * 3).await;
         let entries = fleet.client().inspect("leasehold-job.job").await.unwrap();
-        assert!(entries.holders.iter().all(|it| !it.value.contains("hold=")));
+        assert!(entries.holders.iter().all(|it| !it.value.contains("lag=")));
     }
 }
 
