@@ -3,6 +3,7 @@ package dev.leasehold;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.junit.jupiter.api.Test;
@@ -24,6 +25,23 @@ class ElectionTest extends Fixture {
     assertThat(election.leaderAsync().get().orElseThrow().value()).isEqualTo("last");
     observation.close();
     assertThat(observation.ended().toCompletableFuture()).isCompleted();
+  }
+
+  @Test
+  void aStandbyIgnoresTheClientsDefaultWaitAlsoOnATestStore() throws Exception {
+    Election impatient = client(it -> it.defaultWait(Duration.ZERO)).election("scheduler");
+    succeedAfterWaiting(impatient);
+    try (TestStore store = TestStore.open()) {
+      succeedAfterWaiting(impatient);
+    }
+  }
+
+  private void succeedAfterWaiting(Election impatient) throws Exception {
+    Guard leader = election.candidate("leader").acquire();
+    var standby = impatient.candidate("standby").acquireAsync();
+    until(() -> locks.inspect("scheduler").waiting() == 1 || standby.isDone());
+    leader.close();
+    standby.get().close();
   }
 
   @Test
