@@ -105,6 +105,7 @@ fn option(arg: Arg, path: &str, usual: &str) -> Arg {
 /// One line for an option whose full help needs several.
 fn summary(path: &str, option: &str) -> Option<&'static str> {
     Some(match (path, option) {
+        (_, "check") => "Exit with 1 if a job is unhealthy, or there is none",
         (_, "command") => "Run a shell command line instead of CMD",
         (_, "cron") => "Run each occurrence of a schedule on only one host",
         ("hold", "max-hold") => "Say stop after this long",
@@ -113,7 +114,7 @@ fn summary(path: &str, option: &str) -> Option<&'static str> {
         (_, "shared") => "Take a shared (read) lock",
         ("run" | "hold", "timezone") => "The time zone of --cron, such as UTC",
         ("run" | "hold" | "elect", "ttl") => "How long the lock outlives a crashed holder",
-        ("crontab" | "crontab run", "url") => "The store, unless LEASEHOLD_URL names it",
+        ("crontab" | "crontab run" | "elect", "url") => "The store, unless LEASEHOLD_URL names it",
         (_, "url") => "The store [default: LEASEHOLD_URL, or a local file]",
         (_, "wait") => "Wait at most this long for the lock, such as 30s or 5m",
         _ => return None,

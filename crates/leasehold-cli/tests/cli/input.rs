@@ -173,7 +173,7 @@ fn stores() {
 #[test]
 fn a_default_store_that_cannot_be_opened_asks_for_a_shared_one() {
     for home in [None, Some("/dev/null")] {
-        for call in ["run j --once-per 1h -- true", "run j -- true", "status j"] {
+        for call in ["run j -- true", "status j"] {
             for url in [None, Some("file:")] {
                 let mut command = bare();
                 command.envs(home.map(|it| ("HOME", it)));

@@ -22,7 +22,7 @@ for call in sys.argv[2:]:
 fn no_call_leaves_a_process_to_a_caller_that_is_process_1() {
     let redis = RedisServer::start();
     let store = Store::at(&redis.url());
-    let crontab = "CRON_TZ=UTC\n# leasehold: line\n* * * * * true\n";
+    let crontab = "CRON_TZ=UTC\nHOME=/\n# leasehold: line\n* * * * * true\n";
     fs::write(store.path().join("app.cron"), crontab).unwrap();
     let calls = [
         ("run a -- true", 0),
