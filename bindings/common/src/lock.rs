@@ -133,11 +133,12 @@ impl Lock {
         })
     }
 
-    /// See [`LockRequest::confirm_expiry`].
-    #[must_use]
-    pub const fn confirming_expiry(mut self) -> Self {
+    /// See [`LockRequest::confirm_expiry`]. `options` is JSON, and can have a `crash_hold`.
+    pub fn confirming_expiry(mut self, options: &str) -> Result<Self> {
+        let options = Options::parse(self.client.language, options, &["crash_hold"])?;
+        self.request.crash_hold = options.duration("crash_hold")?;
         self.request.confirm_expiry = true;
-        self
+        Ok(self)
     }
 
     /// Produces a guard, or nothing if a job is not due or a non-`blocking` attempt finds the lock

@@ -95,8 +95,9 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
     started(match *request {
         ["acquire", ref lock @ ..] => describe(client, lock)?.acquire(true),
         ["tryAcquire", ref lock @ ..] => describe(client, lock)?.acquire(false),
-        ["tryAcquireConfirmingExpiry", ref lock @ ..] => {
-            describe(client, lock)?.confirming_expiry().acquire(false)
+        ["tryAcquireConfirmingExpiry", options, ref lock @ ..] => {
+            let lock = describe(client, lock)?.confirming_expiry(options)?;
+            lock.acquire(false)
         }
         ["validate", ref lock @ ..] => return describe(client, lock).map(|_| None),
         ["adopt", lease, options] => client.adopt(lease, options)?,

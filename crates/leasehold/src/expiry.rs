@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold_core::Ttl;
+
 use crate::{
     client::Client,
     driver::{
@@ -18,6 +20,19 @@ const MIN_POLL: Duration = Duration::from_millis(10);
 
 /// Waiting never reduces a minimum hold below this, because callers that poll have to see it.
 const VISIBLE_HOLD: Duration = Duration::from_secs(5);
+
+/// [`take_if_free`] with a [crash hold](crate::LockRequest::crash_hold).
+pub(crate) async fn take_for_scheduler(
+    client: &Client,
+    spec: &LockSpec,
+    crash_hold: Option<Duration>,
+) -> Result<Caller> {
+    let mut spec = spec.clone();
+    spec.crash_hold = crash_hold
+        .filter(|&hold| hold > spec.ttl.get() && client.capabilities().min_hold)
+        .map(|hold| hold.min(Ttl::MAX.get()));
+    take_if_free(client, &spec, MAX_POLL).await
+}
 
 /// Repeats the attempt while the holder seems expired: a store without server-side expiry takes the
 /// rest of the old lease to confirm that it is over. It never queues, because a waiter would follow

@@ -6,7 +6,7 @@ use crate::{
     client::Client,
     driver::acquire::{all::try_all, spec::LockSpec},
     error::{Error, ErrorKind, Result},
-    expiry::{MAX_POLL, take_if_free},
+    expiry::take_for_scheduler,
     guard::Guard,
     multi_guard::MultiGuard,
     request::{self, LockRequest},
@@ -68,7 +68,8 @@ impl Client {
         let wait = request.wait_or(self.defaults().wait);
         let guard = match &asks[..] {
             [ask] if request.confirm_expiry => {
-                Guard::new(Box::pin(take_if_free(self, ask, MAX_POLL)).await?).into()
+                let taken = take_for_scheduler(self, ask, request.crash_hold);
+                Guard::new(Box::pin(taken).await?).into()
             }
             [ask] => take(self, ask, wait).await?.into(),
             asks => Box::pin(take_all(self, asks, wait)).await?,

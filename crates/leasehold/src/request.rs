@@ -38,6 +38,10 @@ pub struct LockRequest {
     /// for about one TTL or minimum hold, and never queues. That time counts toward `min_hold`, of
     /// which at least 5 s remain. It takes one name.
     pub confirm_expiry: bool,
+    /// With `confirm_expiry`, keeps the name taken for this long after the grant unless the lock is
+    /// released, so that neither a crash nor an outage admits another holder. It counts as at most
+    /// 24 h, and stores without a minimum hold ignore it.
+    pub crash_hold: Option<Duration>,
 }
 
 /// A client's defaults for locks.
@@ -65,6 +69,7 @@ impl LockRequest {
             min_hold: None,
             leader_value: None,
             confirm_expiry: false,
+            crash_hold: None,
         }
     }
 
@@ -139,6 +144,7 @@ impl LockRequest {
             ttl: self.ttl.map_or(Ok(ttl), Ttl::new)?,
             renew: renew.unwrap_or_default(),
             min_hold: self.min_hold.filter(|span| !span.is_zero()),
+            crash_hold: None,
             label: match (self.label.as_deref(), defaults) {
                 (None, Some(defaults)) => defaults.label.clone(),
                 (label, _) => Label::new(label.unwrap_or_default())?,

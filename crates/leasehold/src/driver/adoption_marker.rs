@@ -44,6 +44,7 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
         ttl: outlasting(driver, left.max(lease.ttl.get())),
         renew: Renew::default(),
         min_hold: None,
+        crash_hold: None,
         label: Label::default(),
     };
     match acquire(driver, &spec, Duration::ZERO).await {

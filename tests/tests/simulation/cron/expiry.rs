@@ -47,6 +47,44 @@ async fn a_confirming_attempt_does_not_wait_for_a_live_holder() {
     }
 }
 
+async fn with_crash_hold(client: &Client, min_hold: Duration) -> Option<MultiGuard> {
+    let mut request = LockRequest::new(["job"]);
+    (request.confirm_expiry, request.min_hold) = (true, Some(min_hold));
+    request.crash_hold = Some(MINUTE * 10);
+    match client.acquire(&request).await {
+        Err(error) if error.kind() == ErrorKind::Busy => None,
+        acquired => Some(acquired.unwrap()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_hold_outlasts_the_ttl_and_its_expiry_takes_one_ttl_to_confirm() {
+    for fleet in fleets() {
+        let crashed = fleet.process(fleet.now());
+        let _guard = with_crash_hold(&crashed.client, SECOND).await.unwrap();
+        crashed.crash_after(0);
+        let early = fleet.at(MINUTE * 9).await;
+        assert!(with_crash_hold(&early, SECOND).await.is_none());
+        let (client, began) = (fleet.at(MINUTE * 11).await, Instant::now());
+        assert!(with_crash_hold(&client, SECOND).await.is_some());
+        assert!(began.elapsed() < SECOND * 35);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_cuts_a_crash_hold_to_the_minimum_hold() {
+    for fleet in fleets() {
+        let run = async |at, min_hold| {
+            let guard = with_crash_hold(&fleet.at(at).await, min_hold).await?;
+            guard.release().await.ok()
+        };
+        assert!(run(SECOND, Duration::ZERO).await.is_some());
+        assert!(run(SECOND * 2, MINUTE).await.is_some());
+        assert!(run(SECOND * 50, MINUTE).await.is_none());
+        assert!(run(SECOND * 70, MINUTE).await.is_some());
+    }
+}
+
 /// Calls a job with three further locks, whose deadline is 30 s.
 async fn call_with_locks(client: &Client, ttl: Duration, manual: bool) -> Option<JobGuard> {
     let cron = Cron::new("* * * * *", "UTC").unwrap();

@@ -21,6 +21,8 @@ pub(crate) struct LockSpec {
     pub(crate) ttl: Ttl,
     pub(crate) renew: Renew,
     pub(crate) min_hold: Option<Duration>,
+    /// The store gets it as a minimum hold, which the release then cuts to `min_hold`.
+    pub(crate) crash_hold: Option<Duration>,
     pub(crate) label: Label,
 }
 
@@ -43,7 +45,7 @@ impl LockSpec {
 
     pub(super) fn request(&self, owner: &Owner) -> Request {
         let mut request = Request::new(self.name.clone(), owner.clone(), self.mode, self.ttl);
-        request.min_hold = self.min_hold;
+        request.min_hold = self.min_hold.max(self.crash_hold);
         request
     }
 }

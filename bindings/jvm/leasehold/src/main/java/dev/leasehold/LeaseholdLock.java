@@ -117,7 +117,18 @@ public final class LeaseholdLock {
    * @throws InvalidArgumentException for a multi-lock
    */
   public Optional<Guard> tryAcquireConfirmingExpiry() throws InterruptedException {
-    return request.attempt("tryAcquireConfirmingExpiry").await();
+    return tryAcquireConfirmingExpiry(Duration.ZERO);
+  }
+
+  /**
+   * As {@link #tryAcquireConfirmingExpiry()}, but unless the lock is released, its name stays taken
+   * for {@code crashHold} after the grant. Until then, neither a crash nor an outage admits another
+   * holder. It counts as at most 24 hours, and Redlock and ZooKeeper ignore it.
+   */
+  public Optional<Guard> tryAcquireConfirmingExpiry(Duration crashHold)
+      throws InterruptedException {
+    String options = Options.NONE.with("crashHold", crashHold).json();
+    return request.attempt("tryAcquireConfirmingExpiry", options).await();
   }
 
   /**

@@ -42,7 +42,7 @@ record Request(Connection connection, List<String> subject, Options options) {
     return attempt("tryAcquire");
   }
 
-  Call<Optional<Guard>> attempt(String operation) {
+  Call<Optional<Guard>> attempt(String... operation) {
     return new Call<>(
         () -> perform(operation),
         grant -> grant.optional(it -> new Guard(connection, it, mode())),
@@ -54,9 +54,8 @@ record Request(Connection connection, List<String> subject, Options options) {
     GuardObserver.ALL.forEach(it -> it.waiting(connection.client, isCandidate, wait));
   }
 
-  private Json perform(String operation) {
-    var request = new ArrayList<String>(subject.size() + 2);
-    request.add(operation);
+  private Json perform(String... operation) {
+    var request = new ArrayList<>(List.of(operation));
     request.add((TestStore.substitute(connection) == connection ? options : withDefaults()).json());
     request.addAll(subject);
     return connection.perform(request.toArray(String[]::new));

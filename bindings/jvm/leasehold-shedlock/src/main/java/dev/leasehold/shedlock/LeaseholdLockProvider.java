@@ -5,6 +5,7 @@ import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LeaseholdLock;
 import java.lang.ref.WeakReference;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.Objects;
@@ -15,8 +16,9 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
 
 /**
- * A ShedLock provider whose locks are renewed while their task runs. A crashed node's lock is free
- * after the client's TTL or {@code lockAtLeastFor}, whatever {@code lockAtMostFor} is.
+ * A ShedLock provider whose tasks get a fencing token and learn of a loss. As with ShedLock's own
+ * providers, a lock that is not unlocked stays taken for {@code lockAtMostFor}. On Redlock and
+ * ZooKeeper, it is free one TTL after its last renewal.
  *
  * <p>It is immutable and thread-safe. Each {@code with…} method returns a copy.
  */
@@ -26,18 +28,19 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
       ThreadLocal.withInitial(ArrayDeque::new);
 
   private final Leasehold locks;
-  private final boolean keepAlive;
-  private final boolean interruptOnLoss;
+  private final Settings settings;
+
+  /** What the {@code with…} methods set. */
+  record Settings(boolean keepAlive, boolean interruptOnLoss, boolean fastRecovery) {}
 
   /** Uses the client's prefix, TTL and label. */
   public LeaseholdLockProvider(Leasehold locks) {
-    this(Objects.requireNonNull(locks, "locks"), false, false);
+    this(Objects.requireNonNull(locks, "locks"), new Settings(false, false, false));
   }
 
-  private LeaseholdLockProvider(Leasehold locks, boolean keepAlive, boolean interruptOnLoss) {
+  private LeaseholdLockProvider(Leasehold locks, Settings settings) {
     this.locks = locks;
-    this.keepAlive = keepAlive;
-    this.interruptOnLoss = interruptOnLoss;
+    this.settings = settings;
   }
 
   /**
@@ -59,16 +62,27 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
   }
 
   /**
-   * Ignores {@code lockAtMostFor}, so a slow run never overlaps with the next. A task that hangs
-   * then keeps its lock until its process ends.
+   * Keeps a running task's lock beyond {@code lockAtMostFor}, so a slow run never overlaps with the
+   * next. A task that hangs then keeps its lock until its process ends.
    */
   public LeaseholdLockProvider withKeepAlive(boolean keepAlive) {
-    return new LeaseholdLockProvider(locks, keepAlive, interruptOnLoss);
+    return new LeaseholdLockProvider(
+        locks, new Settings(keepAlive, settings.interruptOnLoss(), settings.fastRecovery()));
   }
 
   /** Interrupts a task when its lock is lost, or when it exceeds {@code lockAtMostFor}. */
   public LeaseholdLockProvider withInterruptOnLoss(boolean interrupt) {
-    return new LeaseholdLockProvider(locks, keepAlive, interrupt);
+    return new LeaseholdLockProvider(
+        locks, new Settings(settings.keepAlive(), interrupt, settings.fastRecovery()));
+  }
+
+  /**
+   * Frees a crashed node's lock after the client's TTL or {@code lockAtLeastFor}, whatever {@code
+   * lockAtMostFor} is. In return, an outage that outlasts the TTL can admit a second node.
+   */
+  public LeaseholdLockProvider withFastRecovery(boolean fastRecovery) {
+    return new LeaseholdLockProvider(
+        locks, new Settings(settings.keepAlive(), settings.interruptOnLoss(), fastRecovery));
   }
 
   /**
@@ -82,7 +96,8 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
   public Optional<SimpleLock> lock(LockConfiguration configuration) {
     try {
       return describe(configuration)
-          .tryAcquireConfirmingExpiry()
+          .tryAcquireConfirmingExpiry(
+              settings.fastRecovery() ? Duration.ZERO : configuration.getLockAtMostFor())
           .map(guard -> start(guard, configuration));
     } catch (InterruptedException interrupted) {
       Thread.currentThread().interrupt();
@@ -110,7 +125,7 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
   }
 
   private SimpleLock start(Guard guard, LockConfiguration configuration) {
-    var run = new Run(locks, guard, configuration.getName(), keepAlive, interruptOnLoss);
+    var run = new Run(locks, guard, configuration.getName(), settings);
     Deque<WeakReference<Run>> runs = RUNS.get();
     runs.removeIf(it -> Optional.ofNullable(it.get()).map(Run::isUnlocked).orElse(true));
     runs.push(new WeakReference<>(run));

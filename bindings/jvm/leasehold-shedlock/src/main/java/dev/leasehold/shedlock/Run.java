@@ -4,12 +4,17 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import dev.leasehold.Guard;
+import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Lease;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LockLostException;
+import dev.leasehold.UnsupportedFeatureException;
 import dev.leasehold.internal.CriticalSection;
+import dev.leasehold.shedlock.LeaseholdLockProvider.Settings;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ScheduledFuture;
@@ -31,13 +36,13 @@ import org.slf4j.LoggerFactory;
 final class Run {
   private static final Logger LOG = LoggerFactory.getLogger(LeaseholdLockProvider.class);
   private static final ScheduledExecutorService TIMERS = timers();
+  private static final Duration LONGEST_LEASE = Duration.ofDays(1);
 
   final Guard guard;
   private final CriticalSection section;
   private final Leasehold locks;
   private final String name;
-  private final boolean keepAlive;
-  private final boolean interruptOnLoss;
+  private final Settings settings;
   private final Thread worker = Thread.currentThread();
   private final long granted = System.nanoTime();
 
@@ -53,19 +58,18 @@ final class Run {
   /** Where an extension's {@code lockAtLeastFor} ends, counted from the grant. */
   private Duration extendedHold = Duration.ZERO;
 
-  Run(Leasehold locks, Guard guard, String name, boolean keepAlive, boolean interruptOnLoss) {
+  Run(Leasehold locks, Guard guard, String name, Settings settings) {
     this.locks = locks;
     this.guard = guard;
     section = CriticalSection.enter(guard);
     this.name = name;
-    this.keepAlive = keepAlive;
-    this.interruptOnLoss = interruptOnLoss;
+    this.settings = settings;
   }
 
   SimpleLock start(Duration lockAtMostFor) {
     var lock = new Handle();
     locked(() -> install(lock, lockAtMostFor));
-    if (interruptOnLoss) {
+    if (settings.interruptOnLoss()) {
       // Not `onLost`, which needs the client's executor: the task itself may have filled that.
       daemon(this::interruptAfterLoss).start();
     }
@@ -100,7 +104,7 @@ final class Run {
       mutex.lock();
       try {
         requireCurrent();
-        if (!holdAtLeast(terms.getLockAtLeastFor())) {
+        if (!hold(terms)) {
           return Optional.empty();
         }
         var next = new Handle();
@@ -121,21 +125,49 @@ final class Run {
 
   private void install(SimpleLock lock, Duration lockAtMostFor) {
     cancelTimer();
-    if (!keepAlive) {
+    Duration hold = crashHold(lockAtMostFor);
+    if (!settings.keepAlive()) {
       long delay = NANOSECONDS.convert(lockAtMostFor);
       timer = TIMERS.schedule(() -> locked(this::expireIfDue), delay, NANOSECONDS);
+    } else if (!hold.isZero()) {
+      // As ShedLock's KeepAliveLockProvider does. After a failure, the usual renewals go on.
+      Runnable prolong =
+          () -> {
+            var unused = guard.extendAsync(hold);
+          };
+      long half = hold.toNanos() / 2;
+      timer = TIMERS.scheduleAtFixedRate(prolong, half, half, NANOSECONDS);
     }
     current = lock;
   }
 
+  /** How long the lock must outlast its renewals, or zero if the TTL does. */
+  private Duration crashHold(Duration lockAtMostFor) {
+    return settings.fastRecovery() || lockAtMostFor.compareTo(guard.ttl()) <= 0
+        ? Duration.ZERO
+        : Collections.min(List.of(lockAtMostFor, LONGEST_LEASE));
+  }
+
+  private void holdThroughACrash(Duration span) throws InterruptedException {
+    try {
+      if (!span.isZero()) {
+        guard.extend(span);
+      }
+    } catch (InvalidArgumentException | UnsupportedFeatureException tooLong) {
+      // Redlock and ZooKeeper limit a lease, and have no such hold from the grant either.
+    }
+  }
+
   /** Returns whether the lock is still held. */
-  private boolean holdAtLeast(Duration span) {
+  private boolean hold(LockConfiguration terms) {
+    Duration span = terms.getLockAtLeastFor();
     expireIfDue();
     try {
       guard.check();
       if (span.compareTo(guard.ttl()) > 0) {
         guard.extend(span); // so that a crash keeps it too
       }
+      holdThroughACrash(crashHold(terms.getLockAtMostFor()));
       extendedHold = age().plus(span);
       return true;
     } catch (LockLostException lost) {
@@ -149,7 +181,7 @@ final class Run {
   }
 
   private void expireIfDue() {
-    if (timer != null && timer.getDelay(NANOSECONDS) <= 0) {
+    if (!settings.keepAlive() && timer != null && timer.getDelay(NANOSECONDS) <= 0) {
       cancelTimer();
       if (!guard.isHeld()) {
         // A release would hide the loss from the checks of the task's commits.
@@ -209,7 +241,7 @@ final class Run {
   }
 
   private void interrupt() {
-    if (interruptOnLoss && !isUnlocked() && !hasInterrupted) {
+    if (settings.interruptOnLoss() && !isUnlocked() && !hasInterrupted) {
       hasInterrupted = true;
       worker.interrupt();
     }

@@ -41,6 +41,43 @@ class ProviderTest extends Fixture {
   }
 
   @Test
+  void theStoreKeepsARunningTasksLockForLockAtMostForUnlessRecoveryIsFast() throws Exception {
+    SimpleLock lock = provider.lock(job(HOUR)).orElseThrow();
+    assertThat(remaining()).isBetween(HOUR.minusMinutes(1), HOUR);
+    lock = lock.extend(HOUR.multipliedBy(2), ZERO).orElseThrow();
+    assertThat(remaining()).isGreaterThan(HOUR);
+    lock.unlock();
+    assertThat(isFree()).isTrue();
+
+    lock = provider.lock(job(Duration.ofDays(7))).orElseThrow();
+    assertThat(remaining()).isBetween(Duration.ofHours(23), Duration.ofHours(24));
+    lock.extend(Duration.ofDays(7), ZERO).orElseThrow().unlock();
+
+    lock = provider.withFastRecovery(true).lock(job(HOUR)).orElseThrow();
+    lock.extend(HOUR, ZERO).orElseThrow();
+    assertThat(remaining()).isLessThanOrEqualTo(currentGuard().ttl());
+  }
+
+  @Test
+  void theUnlockCutsTheHoldToLockAtLeastFor() throws Exception {
+    Duration atLeast = Duration.ofMinutes(5);
+    provider.lock(new LockConfiguration(Instant.now(), "job", HOUR, atLeast)).get().unlock();
+    assertThat(remaining()).isBetween(atLeast.minusMinutes(1), atLeast);
+  }
+
+  @Test
+  void keepAliveProlongsTheHoldAsShedLocksOwnDoes() throws Exception {
+    Duration atMost = Duration.ofSeconds(8);
+    try (var node = Leasehold.builder("memory:").defaultTtl(Duration.ofSeconds(3)).build()) {
+      SimpleLock lock = new LeaseholdLockProvider(node).withKeepAlive(true).lock(job(atMost)).get();
+      Instant firstEnd = Instant.now().plus(atMost);
+      Callable<Duration> left = () -> node.inspect("job").holders().get(0).remaining().get();
+      until(() -> Instant.now().isAfter(firstEnd) && left.call().toSeconds() > 3);
+      lock.unlock();
+    }
+  }
+
+  @Test
   void theCurrentGuardIsTheInnermostThatIsNotUnlocked() {
     SimpleLock outer = provider.lock(job("outer", HOUR)).orElseThrow();
     SimpleLock inner = provider.lock(job("inner", HOUR)).orElseThrow();
@@ -163,6 +200,10 @@ class ProviderTest extends Fixture {
     assertThatThrownBy(() -> provider.lock(job(HOUR)))
         .isInstanceOf(LockException.class)
         .hasMessageContaining("closed");
+  }
+
+  private Duration remaining() throws InterruptedException {
+    return locks.inspect("job").holders().get(0).remaining().orElseThrow();
   }
 
   /** A busy machine can exceed the timeouts of the first request. */

@@ -83,7 +83,11 @@ final class Node implements AutoCloseable {
       beans.add(Class.forName(name));
     }
     try (var context =
-        Application.start(beans, "leasehold.url=" + arguments[0], "leasehold.default-ttl=6s")) {
+        Application.start(
+            beans,
+            "leasehold.url=" + arguments[0],
+            "leasehold.default-ttl=6s",
+            "leasehold.shedlock.fast-recovery=true")) {
       Awaitility.await()
           .forever()
           .ignoreExceptions()

@@ -138,12 +138,16 @@ class StarterTest {
   @Test
   void theProviderHasTheProperties() {
     runner
-        .withPropertyValues("leasehold.shedlock.keep-alive=true")
+        .withPropertyValues(
+            "leasehold.shedlock.keep-alive=true", "leasehold.shedlock.fast-recovery=true")
         .run(
             context -> {
               var job = new LockConfiguration(Instant.now(), "a", Duration.ZERO, Duration.ZERO);
               var lock = context.getBean(LeaseholdLockProvider.class).lock(job).orElseThrow();
-              lock.extend(Duration.ZERO, Duration.ZERO).orElseThrow().unlock();
+              lock = lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow();
+              assertThat(LeaseholdLockProvider.currentGuard().remaining())
+                  .isLessThan(Duration.ofMinutes(1));
+              lock.unlock();
             });
   }
 

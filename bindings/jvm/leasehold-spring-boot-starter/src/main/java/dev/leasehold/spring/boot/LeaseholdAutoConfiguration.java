@@ -134,7 +134,8 @@ public final class LeaseholdAutoConfiguration {
     LeaseholdLockProvider leaseholdLockProvider(Leasehold locks, LeaseholdProperties properties) {
       return new LeaseholdLockProvider(locks)
           .withKeepAlive(properties.shedlock().keepAlive())
-          .withInterruptOnLoss(properties.shedlock().interruptOnLoss());
+          .withInterruptOnLoss(properties.shedlock().interruptOnLoss())
+          .withFastRecovery(properties.shedlock().fastRecovery());
     }
   }
 

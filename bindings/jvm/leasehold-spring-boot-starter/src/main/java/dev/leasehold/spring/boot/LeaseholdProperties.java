@@ -67,8 +67,10 @@ public record LeaseholdProperties(
    * @param keepAlive Whether a task keeps its lock beyond lockAtMostFor.
    * @param interruptOnLoss Whether to interrupt a task that loses its lock or exceeds
    *     lockAtMostFor.
+   * @param fastRecovery Whether a crashed node's lock is free after the TTL instead of
+   *     lockAtMostFor. An outage that outlasts the TTL can then admit a second node.
    */
-  public record Shedlock(boolean keepAlive, boolean interruptOnLoss) {}
+  public record Shedlock(boolean keepAlive, boolean interruptOnLoss, boolean fastRecovery) {}
 
   /** Rejects a shutdown timeout that would fail only at the shutdown. */
   public LeaseholdProperties {
