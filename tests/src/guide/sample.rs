@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind, Guard};
+use leasehold::{Client, Guard};
 
 async fn send_invoice(_guard: &Guard) -> leasehold::Result<()> {
     println!("sending the invoice");
@@ -14,7 +14,7 @@ async fn main() -> leasehold::Result<()> {
     let lock = client.lock("invoices/42").with_wait(Duration::from_secs(5));
     match lock.run_fallible(send_invoice).await {
         Ok(()) => println!("done"),
-        Err(error) if error.kind() == ErrorKind::Busy => println!("gave up: {error}"),
+        Err(error) if error.kind().is_busy() => println!("gave up: {error}"),
         Err(error) => return Err(error),
     }
     Ok(())

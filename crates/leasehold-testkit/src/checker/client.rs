@@ -171,7 +171,9 @@ impl<'a> Replayed<'a> {
         }
         if asking.owner != owner {
             let is_pushed = !self.pushed.is_empty();
-            if !is_over && !is_pushed {
+            // A try that cannot wait for a grace period makes its second attempt under a new owner.
+            let is_deferred = !asking.waits && asking.next == Some(Next::Call);
+            if !is_over && !is_pushed && !is_deferred {
                 return Err("a new owner although the old one was good");
             }
             asking.machine.renew_owner();
@@ -237,6 +239,10 @@ impl<'a> Replayed<'a> {
             }
             Answer::Busy => Attempt::Busy(Busy::new(LATER, None)),
             Answer::Conflict { limit } => Attempt::Conflict { limit },
+            Answer::Deferred => {
+                asking.next = Some(Next::Call);
+                return;
+            }
             Answer::Failed { passing } => {
                 asking.next = Some(asking.machine.failed(now, passing, 0));
                 return;

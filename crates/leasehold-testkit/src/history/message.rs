@@ -86,6 +86,8 @@ pub enum Answer {
     NotOurs,
     /// Nobody holds the lock.
     Missing,
+    /// The acquire was not sent, because the store is in a grace period.
+    Deferred,
     /// No answer that says anything of the lock.
     Failed {
         /// Another attempt may succeed.
@@ -151,6 +153,9 @@ impl From<&Result<Renewed, Failure>> for Answer {
 }
 
 fn failed(failure: &Failure) -> Answer {
+    if failure.grace_end().is_some() {
+        return Answer::Deferred;
+    }
     Answer::Failed {
         passing: failure.is_transient(),
     }

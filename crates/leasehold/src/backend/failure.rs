@@ -105,7 +105,10 @@ impl Failure {
         failure
     }
 
-    pub(crate) const fn grace_end(&self) -> Option<Instant> {
+    /// When the grace period ends that has kept an acquire from being sent.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn grace_end(&self) -> Option<Instant> {
         self.0.grace_end
     }
 

@@ -221,3 +221,9 @@ fn b15_locks_are_in_use_through_a_full_reshard() {
     let runtime = Runtime::new().unwrap();
     actors.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
 }
+
+#[test]
+#[ignore = "deep: twenty failovers take minutes"]
+fn lagging_replicas_in_a_cluster_admit_no_second_holder() {
+    failover::lagging_replicas_admit_no_second_holder(&RedisCluster::start());
+}

@@ -1,28 +1,22 @@
 //! A server that crashes, and returns with an older snapshot or with nothing.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use leasehold::{Client, Cron, ErrorKind, Guard, JobCall, Renew, backend::health::Verdict};
 use leasehold_testkit::{
-    history::What,
     proxy::Proxy,
     servers::{Data, RedisServer},
-    sim::dice::Dice,
 };
-use leasehold_tests::chaos::{Actors, Workload, now};
-use tokio::{runtime::Runtime, time::timeout};
+use tokio::time::timeout;
 
 use super::peer::{LONG, SOON};
-use crate::common::{ACTOR, HISTORIES, assert_error, connect, cycle, enqueue, until};
+use crate::common::{assert_error, connect, cycle, enqueue, until};
 
 /// A busy machine may need longer than the default to reconnect.
 const SLOW_GRACE: &str = "?grace=6s";
 
 /// A server that keeps only what `SAVE` has written, and has been used before.
-async fn snapshotting() -> RedisServer {
+pub(super) async fn snapshotting() -> RedisServer {
     let server = RedisServer::start_with(&["--appendonly", "no", "--save", ""]);
     cycle(&connect(&server.url()).await.lock("earlier")).await;
     server.cli(&["SAVE"]);
@@ -308,7 +302,7 @@ async fn doctor_says_whether_locks_survive_a_crash() {
     assert_eq!(verdict("").await, Verdict::Good);
     assert_eq!(verdict("?grace=0").await, Verdict::Risk);
     server.cli(&["ACL", "SETUSER", "default", "-info"]);
-    assert_eq!(verdict("").await, Verdict::Risk);
+    assert_eq!(verdict("").await, Verdict::Unknown);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -387,38 +381,4 @@ async fn a_restart_with_an_append_only_file_costs_no_occurrence() {
     .unwrap();
     let job = connect(&server.url()).await.lock("invoices").cron(cron);
     assert!(matches!(job.call().await, Ok(JobCall::Run(_))));
-}
-
-/// Every lock type, with holds that are long enough for a crash to meet them.
-pub(super) const EVERY_TYPE: Workload = Workload {
-    names: &["a", "b", "rw", "pool"],
-    processes: 3,
-    tasks: 4,
-    cycles: 0,
-    ttl: Duration::from_secs(9),
-    hold_ms: Some(400),
-};
-
-/// Fails on an overlap or a falling token, and prints how many holders were stopped.
-pub(super) fn check_history(actors: Actors) {
-    let history = actors.check(&Runtime::new().unwrap(), now(), Path::new(HISTORIES));
-    let count = |is: fn(&What) -> bool| history.iter().filter(|it| is(&it.what)).count();
-    let holds = count(|it| matches!(it, What::Granted { .. }));
-    let stopped = count(|it| matches!(it, What::Lost { .. }));
-    eprintln!("{stopped} of {holds} holders were stopped");
-}
-
-#[test]
-#[ignore = "deep: fifty crashes take six minutes"]
-fn fifty_crashes_admit_no_second_holder() {
-    let mut server = Runtime::new().unwrap().block_on(snapshotting());
-    let mut actors = Actors::start_with(ACTOR, &server.url(), EVERY_TYPE, Dice::new(now()));
-    for _ in 0..50 {
-        let grants = actors.grants();
-        actors.wait_for_grants(grants + 10);
-        server.cli(&["SAVE"]);
-        actors.wait_for_grants(grants + 20);
-        server.restart(Data::Kept);
-    }
-    check_history(actors);
 }

@@ -26,8 +26,8 @@ use tokio::{
 };
 
 use super::{
-    crash::{EVERY_TYPE, check_history},
     peer::{LONG, SOON, dial, until},
+    rollbacks::{EVERY_TYPE, check_history},
 };
 use crate::common::{ACTOR, connect_with_defaults};
 

@@ -205,6 +205,8 @@ async fn a_crowd_takes_turns_and_nobody_is_left_out() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address()).await;
     let peer = Arc::new(behind(&proxy).await);
+    // No acquire is sent before the server's epoch is known.
+    peer.take("earlier").await;
     proxy.swallow_replies();
     let mut crowd = JoinSet::new();
     for number in 0..CROWD {

@@ -143,7 +143,7 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
 pub(super) fn grace(lacks_epoch: bool, length: Duration) -> Finding {
     match lacks_epoch {
         _ if length.is_zero() => GRACE.risk("the URL turns it off"),
-        true => GRACE.risk("the server tells no run_id, or refuses the epoch key"),
+        true => GRACE.unknown("none: the server tells no run_id, or refuses the epoch key"),
         false => GRACE.good(format!("{length:?} after a restart or a failover")),
     }
 }

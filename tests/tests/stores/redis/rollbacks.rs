@@ -1,0 +1,68 @@
+//! Processes that contend for every lock type while their server loses writes, again and again.
+
+use std::path::Path;
+
+use leasehold_testkit::{checker::Check, history::What, servers::Data, sim::dice::Dice};
+use leasehold_tests::chaos::{Actors, Workload, assert_none, now};
+use tokio::runtime::Runtime;
+
+use super::crash::snapshotting;
+use crate::common::{ACTOR, HISTORIES};
+
+/// The holds are long enough for a crash to meet them.
+pub(super) const EVERY_TYPE: Workload = Workload {
+    names: &["a", "b", "rw", "pool"],
+    processes: 3,
+    tasks: 4,
+    cycles: 0,
+    ttl: std::time::Duration::from_secs(9),
+    hold_ms: Some(400),
+};
+
+/// Fails on any violation, and prints how many holders were stopped.
+pub(super) fn check_history(actors: Actors) {
+    let (history, violations) = actors.finish(&Runtime::new().unwrap(), now());
+    let count = |is: fn(&What) -> bool| history.iter().filter(|it| is(&it.what)).count();
+    let holds = count(|it| matches!(it, What::Granted { .. }));
+    let stopped = count(|it| matches!(it, What::Lost { .. }));
+    let overlaps = violations.iter().filter(|it| it.check == Check::Overlap);
+    eprintln!(
+        "{holds} holds, {stopped} stopped, {} overlaps",
+        overlaps.count()
+    );
+    assert_none(&violations, &history, Path::new(HISTORIES));
+}
+
+fn crash(times: usize, saves: bool, data: Data) {
+    let mut server = Runtime::new().unwrap().block_on(snapshotting());
+    let mut actors = Actors::start_with(ACTOR, &server.url(), EVERY_TYPE, Dice::new(now()));
+    for _ in 0..times {
+        let grants = actors.grants();
+        actors.wait_for_grants(grants + 10);
+        if saves {
+            server.cli(&["SAVE"]);
+        }
+        actors.wait_for_grants(grants + 20);
+        server.restart(data);
+    }
+    check_history(actors);
+}
+
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn fifty_crashes_admit_no_second_holder() {
+    crash(50, true, Data::Kept);
+}
+
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn repeated_rollbacks_to_one_snapshot_admit_no_second_holder() {
+    crash(20, false, Data::Kept);
+}
+
+/// Each process is a witness, because one of its tasks always holds or waits.
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn emptied_servers_admit_no_second_holder() {
+    crash(20, false, Data::Lost);
+}
