@@ -114,7 +114,7 @@ pub enum Notification {
     Revoked,
     /// Notifications may have been lost, and so may the store's last writes.
     Reconnected,
-    /// The store has deleted keys, which may include this lease.
+    /// The store or one of its nodes may have deleted this lease, but has not rolled it back.
     Flushed,
     /// The session that the client's leases belong to has ended.
     SessionLost,

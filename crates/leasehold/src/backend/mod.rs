@@ -345,6 +345,9 @@ pub enum Event {
     },
     /// The connection was lost and is back: everything held and waited for is to be checked.
     Reconnected,
+    /// The same for one node of a quorum, which cannot have lost what a majority has confirmed.
+    #[doc(hidden)]
+    NodeReconnected,
     /// The session that this client's leases hung on is over.
     SessionLost,
     /// The store has emptied a database, perhaps another one. Held leases are to be checked.

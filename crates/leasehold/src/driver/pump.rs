@@ -23,6 +23,11 @@ async fn route(shared: &Arc<Shared>, mut events: Events, flushed: &Notify) {
             shared.report(&state, Notified(notification));
         }
     };
+    let reconnected = |notification| {
+        shared.broadcast(Notified(notification));
+        shared.retry_budget.refill();
+        shared.reconnected.notify_waiters();
+    };
     while let Some(event) = events.recv().await {
         match event {
             Event::Granted {
@@ -30,11 +35,8 @@ async fn route(shared: &Arc<Shared>, mut events: Events, flushed: &Notify) {
             } => notify(owner, Notification::Granted { token, seq }),
             Event::Again { owner } => notify(owner, Notification::Retry),
             Event::Revoked { owner } => notify(owner, Notification::Revoked),
-            Event::Reconnected => {
-                shared.broadcast(Notified(Notification::Reconnected));
-                shared.retry_budget.refill();
-                shared.reconnected.notify_waiters();
-            }
+            Event::Reconnected => reconnected(Notification::Reconnected),
+            Event::NodeReconnected => reconnected(Notification::Flushed),
             Event::SessionLost => shared.broadcast(Notified(Notification::SessionLost)),
             Event::Flushed => flushed.notify_one(),
         }

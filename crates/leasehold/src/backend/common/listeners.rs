@@ -43,7 +43,10 @@ impl Listeners {
                 }
             }
             // Another client than the one that made the owner may have adopted its lease.
-            Event::Revoked { .. } | Event::Reconnected | Event::SessionLost => {
+            Event::Revoked { .. }
+            | Event::Reconnected
+            | Event::NodeReconnected
+            | Event::SessionLost => {
                 for sender in listeners.values() {
                     send(sender, event.clone());
                 }

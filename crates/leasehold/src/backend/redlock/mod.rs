@@ -105,7 +105,7 @@ impl Redlock {
             let (task, supervisor, queue) = (new_task(), new_task(), Arc::clone(&queue));
             let running = nodes.spawn(async move {
                 tokio::select! { biased;
-                    () = task.run(|| queue.listeners.tell(Event::Reconnected)) => {}
+                    () = task.run(|| queue.listeners.tell(Event::NodeReconnected)) => {}
                     () = queue.listen(events) => {}
                 }
             });
