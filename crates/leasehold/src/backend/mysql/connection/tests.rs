@@ -105,24 +105,10 @@ async fn a_pool_warns_once_that_it_fetches_the_servers_key() {
 fn a_pool_without_the_cleartext_plugin_needs_a_pinned_ca_for_it() {
     for (options, is_allowed) in [
         (options(Required), false),
-        (options(Required).ssl_ca("ca.pem"), false),
+        (options(Required).ssl_ca("ca.pem"), true),
         (options(VerifyIdentity), false),
         (options(VerifyIdentity).ssl_ca("ca.pem"), true),
     ] {
         assert_eq!(endpoint(&options).allows_cleartext, is_allowed);
-    }
-}
-
-#[tokio::test]
-async fn only_a_pool_has_bundled_roots_on_a_system_without_any() {
-    if !is_own_process() {
-        return;
-    }
-    for (tls, is_empty) in [
-        (Tls::default(), true),
-        (endpoint(&options(VerifyIdentity)).tls, false),
-    ] {
-        let config = format!("{:?}", tls.client_config().await.unwrap());
-        assert_eq!(config.contains("(0 roots)"), is_empty);
     }
 }

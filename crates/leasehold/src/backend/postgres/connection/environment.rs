@@ -12,7 +12,7 @@ use std::{
 use crate::backend::{
     Failure,
     common::{
-        address::{Parts, options, trimmed},
+        address::{Parts, is_in, options, trimmed},
         warnings,
     },
 };
@@ -132,6 +132,8 @@ pub enum Influence {
 /// has a password apart from the URL.
 #[must_use]
 pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
+    const TLS: &str = "PGSSLCERT PGSSLCERTMODE PGSSLCRL PGSSLCRLDIR PGSSLKEY \
+        PGSSLMINPROTOCOLVERSION PGSSLMODE PGSSLROOTCERT PGSSLSNI";
     let parts = Parts::of(url);
     let lacks = |option: &str| options(parts.query).all(|it| it.0 != option);
     let Some(node) = parts.nodes.first() else {
@@ -155,12 +157,11 @@ pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
         "PGGSSENCMODE" => (lacks("gssencmode"), false),
         "PGOPTIONS" => (lacks("options"), false),
         "PGREQUIREAUTH" | "PGREQUIREPEER" => (true, false),
-        "PGSSLMAXPROTOCOLVERSION" | "PGSSLNEGOTIATION" => (false, false),
         "PGREQUIRESSL" => (lacks("sslmode"), false),
         "PGAPPNAME" => (lacks("application_name"), true),
         "PGCONNECT_TIMEOUT" => (lacks("connect_timeout"), true),
         _ => (
-            name.starts_with("PGSSL") && lacks(&name[2..].to_ascii_lowercase()),
+            is_in(TLS, name) && lacks(&name[2..].to_ascii_lowercase()),
             false,
         ),
     };

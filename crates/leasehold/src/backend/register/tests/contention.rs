@@ -264,8 +264,9 @@ async fn a_waiter_that_cannot_enter_the_queue_is_told_of_the_contention() {
 #[tokio::test(start_paused = true)]
 async fn contention_skips_a_try_and_leaves_a_release_unconfirmed() {
     let sql = Sql::default();
-    let client = sql.client(1);
-    let reader = client.rw_lock("x").read().await.unwrap();
+    let lock = sql.client(1).rw_lock("x");
+    // The release of the last reader would delete the row.
+    let (reader, _other) = (lock.read().await.unwrap(), lock.read().await.unwrap());
     sql.0.losses.store(u32::MAX, Relaxed);
     let tried = sql.client(2).rw_lock("x").try_read().await;
     assert!(matches!(tried, Ok(None)), "{tried:?}");
