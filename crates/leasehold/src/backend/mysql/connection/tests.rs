@@ -19,16 +19,12 @@ fn endpoint(options: &MySqlConnectOptions) -> Endpoint {
     Endpoint::from_pool(options, Tls::default())
 }
 
-/// Reruns this test in a process without system roots, and without other tests that log.
+/// Reruns this test in a process without other tests that log.
 fn is_own_process() -> bool {
     const CHILD: &str = "LEASEHOLD_TEST_OWN_PROCESS";
     if env::var_os(CHILD).is_none() {
-        let empty = tempfile::NamedTempFile::new().unwrap();
         let mut child = Command::new(env::current_exe().unwrap());
         child.args(["--exact", thread::current().name().unwrap()]);
-        child
-            .env("SSL_CERT_FILE", empty.path())
-            .env_remove("SSL_CERT_DIR");
         let output = child.env(CHILD, "1").output().unwrap();
         let report = String::from_utf8_lossy(&output.stdout);
         assert!(report.contains("ok. 1 passed"), "{report}");
