@@ -244,7 +244,7 @@ impl SlotMap {
             .owner(slot)
             .map(|it| it.shard.lowest_slot.load(Ordering::SeqCst));
         let lowest = former.unwrap_or(slot);
-        let number = map.place(&address, |address| self.connect(address, lowest, false));
+        let number = map.place(&address, |address| self.connect(address, lowest, true));
         if let Some(owner) = map.owners.get_mut(usize::from(slot)) {
             *owner = number;
         }
