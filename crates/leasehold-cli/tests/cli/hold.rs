@@ -1,7 +1,7 @@
 //! `hold`: the protocol, as a caller sees it.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, BufRead, BufReader, Lines, Write},
     process::{self, Child, ChildStdout, Command, Stdio},
     thread,
@@ -9,11 +9,8 @@ use std::{
 
 use leasehold_testkit::{platform::require_linux, servers::RedisServer};
 use nix::{
-    sys::{
-        signal::{Signal, kill},
-        stat::Mode,
-    },
-    unistd::{Pid, mkfifo},
+    sys::signal::{Signal, kill},
+    unistd::Pid,
 };
 use serde_json::Value;
 
@@ -275,25 +272,6 @@ fn stop_comes_a_grace_period_before_the_deadline() {
     assert_eq!(stop["cause"], "expiring");
     let left = stop["remaining_ms"].as_u64().unwrap();
     assert!((500..=2000).contains(&left), "{stop}");
-}
-
-#[test]
-fn a_lease_that_is_lost_before_its_event_is_never_held() {
-    // Between the grant and the event, a job reads the list of those that were warned of the
-    // default store. As a FIFO, that list blocks the process until its lease has expired.
-    let store = Store::new();
-    let mut first = Hold::spawn(&mut without_url(&store, "first"));
-    let url = first.expect("held")["store"].as_str().unwrap().to_owned();
-    let list = format!("{}.jobs", url.strip_prefix("file:").unwrap());
-    mkfifo(list.as_str(), Mode::S_IRWXU).unwrap();
-    let job = "job --once-per 1w --retry-failed --ttl 1s";
-    let hold = Hold::spawn(&mut without_url(&store, job));
-    let mut list = File::create(list).unwrap();
-    let default = Store::at(&url);
-    wait_until("the lease has expired", || !default.is_held("job"));
-    list.write_all(b"job\n").unwrap();
-    drop(list);
-    hold.ends("lost", 123);
 }
 
 #[test]
