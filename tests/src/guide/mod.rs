@@ -10,7 +10,7 @@ static URL: OnceLock<String> = OnceLock::new();
 
 /// Stands in for the crate, so that the sample dials `URL` instead of its own address.
 mod leasehold {
-    pub(super) use ::leasehold::{ErrorKind, Guard, Result};
+    pub(super) use ::leasehold::{Guard, Result};
 
     pub(super) struct Client;
 
