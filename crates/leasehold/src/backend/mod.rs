@@ -128,7 +128,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ///
     /// Behaviour:
     /// - owner and fencing token are compared in the store, in the same step
-    /// - never creates an entry, never shortens one
+    /// - never creates an entry, never shortens one; only a reclaim in a grace period creates one
     /// - a lease that another client detached is bound to this process again, where the store binds
     ///   leases to processes, and its events reach the clients of this process
     /// - a batch costs far fewer requests than it has items
