@@ -43,6 +43,20 @@ async fn until_restored(client: &Client, guard: &Guard) {
     .await;
 }
 
+fn due_a_minute_ago() -> Cron {
+    let minutes = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_secs()
+        / 60
+        - 1;
+    Cron::new(
+        &format!("{} {} * * *", minutes % 60, minutes / 60 % 24),
+        "UTC",
+    )
+    .unwrap()
+}
+
 fn seconds_left(server: &RedisServer, name: &str) -> i64 {
     server
         .cli(&["TTL", &format!("lock:{name}")])
@@ -335,17 +349,7 @@ async fn evictions_make_a_holder_renew_early() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_repeats_no_occurrence() {
     let mut server = snapshotting().await;
-    let minutes = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_secs()
-        / 60
-        - 1;
-    let cron = Cron::new(
-        &format!("{} {} * * *", minutes % 60, minutes / 60 % 24),
-        "UTC",
-    )
-    .unwrap();
+    let cron = due_a_minute_ago();
     let job = |client: &Client| client.lock("invoices").cron(cron.clone());
     let first = connect(&server.url()).await;
     assert!(matches!(job(&first).call().await, Ok(JobCall::Run(_))));
@@ -368,17 +372,45 @@ async fn a_restart_with_an_append_only_file_costs_no_occurrence() {
     let mut server = RedisServer::start();
     cycle(&connect(&server.url()).await.lock("earlier")).await;
     server.restart(Data::Kept);
-    let minutes = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_secs()
-        / 60
-        - 1;
-    let cron = Cron::new(
-        &format!("{} {} * * *", minutes % 60, minutes / 60 % 24),
-        "UTC",
-    )
-    .unwrap();
+    let cron = due_a_minute_ago();
     let job = connect(&server.url()).await.lock("invoices").cron(cron);
     assert!(matches!(job.call().await, Ok(JobCall::Run(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_append_only_file_repeats_no_occurrence() {
+    let mut server = RedisServer::start();
+    let client = connect(&server.url()).await;
+    let guard = client.lock("a").acquire().await.unwrap();
+    server.restart(Data::Lost);
+    until_restored(&client, &guard).await;
+    let job = client.lock("invoices").cron(due_a_minute_ago());
+    assert_error(
+        &job.call().await.unwrap_err(),
+        ErrorKind::Busy,
+        "unconfirmed",
+    );
+}
+
+/// The old primary keeps its connections open, and answers reads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_only_reads_notices_that_its_server_is_demoted() {
+    let old =
+        RedisServer::start_with(&["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]);
+    let (new, absent) = (RedisServer::start(), RedisServer::start());
+    absent.pause();
+    let proxy = Proxy::start(old.address()).await;
+    let holder = connect(&format!("redis://{}", proxy.address())).await;
+    let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    proxy.redirect(new.address());
+    old.cli(&[
+        "REPLICAOF",
+        "127.0.0.1",
+        &absent.address().port().to_string(),
+    ]);
+    until("the new server has the lock", async || {
+        let _ = holder.inspect("b").await;
+        new.cli(&["GET", "lock:a"]) == guard.owner().as_str()
+    })
+    .await;
 }

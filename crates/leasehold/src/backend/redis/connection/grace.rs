@@ -35,6 +35,7 @@ pub(super) struct Grace {
     epoch: OnceLock<Option<Epoch>>,
     /// Spares healthy requests everything else.
     is_over: AtomicBool,
+    has_written: AtomicBool,
     /// Each request that may reclaim has a receiver. A release waits until there is none, or its lock
     /// could return. Unlike a lock, this lets no busy caller delay a renewal.
     reclaiming: watch::Sender<()>,
@@ -69,6 +70,7 @@ impl Grace {
             recovery: recovery.filter(|_| server.run.is_some()),
             epoch: OnceLock::new(),
             is_over: AtomicBool::new(false),
+            has_written: AtomicBool::new(false),
             reclaiming: watch::Sender::new(()),
         };
         let Some(recovery) = &this.recovery else {
@@ -105,7 +107,16 @@ impl Grace {
 
     /// Whether these calls can be sent as they are, without a look at the epoch.
     pub(super) fn passes<C: Borrow<Call>>(&self, calls: &[C]) -> bool {
-        self.is_over.load(SeqCst) || calls.iter().all(|it| it.borrow().is_read())
+        if calls.iter().all(|it| it.borrow().is_read()) {
+            return true;
+        }
+        self.has_written.store(true, SeqCst);
+        self.is_over.load(SeqCst)
+    }
+
+    /// Whether a call that writes has come since this was last asked.
+    pub(super) fn take_write(&self) -> bool {
+        self.has_written.swap(false, SeqCst)
     }
 
     fn reclaims(&self, epoch: &Epoch, owners: &[&Owner], is_release: bool) -> Vec<Call> {

@@ -42,11 +42,13 @@ impl Connection {
         }
     }
 
+    /// A former primary still answers reads, so only a write makes the question needless.
     async fn break_silence(&self, config: &Config) {
         loop {
             let mut quiet = 0;
             while quiet < TICKS {
-                quiet = if self.is_used_within(TICK, config).await {
+                self.is_used_within(TICK, config).await;
+                quiet = if self.grace.take_write() {
                     0
                 } else {
                     quiet + 1
