@@ -32,8 +32,8 @@ pub(in crate::backend::redis) struct AckCounter(Mutex<Last>);
 #[derive(Debug, Default)]
 struct Last {
     connection: Option<RawConnection>,
-    /// When it was asked for, and the count.
-    answer: Option<(Instant, Result<u32, Failure>)>,
+    /// When it was asked for, how many replicas it waited for, and the count.
+    answer: Option<(Instant, u32, Result<u32, Failure>)>,
 }
 
 impl AckCounter {
@@ -50,9 +50,10 @@ impl AckCounter {
         let clock = &server.clock;
         let asked = clock.now();
         let mut last = self.0.lock().await;
-        // A WAIT that began after this call covers it too.
-        if let Some((begun, count)) = &last.answer
+        // A WAIT that began after this call covers it too, unless it was content with fewer.
+        if let Some((begun, awaited, count)) = &last.answer
             && *begun > asked
+            && *awaited >= wanted
         {
             return count.clone();
         }
@@ -80,7 +81,7 @@ impl AckCounter {
             Some(Err(failure)) => return Err(failure),
             None => Err(timed_out()),
         };
-        last.answer = Some((begun, count.clone()));
+        last.answer = Some((begun, wanted, count.clone()));
         count
     }
 }
