@@ -46,7 +46,9 @@ impl Shared {
 
     /// By how much grace periods have extended a call of several steps that `began` then.
     pub(crate) fn grace_since(&self, began: Instant) -> Duration {
-        ALLOWANCE.min(Instant::from_nanos(self.grace_end.load(Relaxed)) - began)
+        // The next step adds what is left of a period by itself.
+        let end = Instant::from_nanos(self.grace_end.load(Relaxed));
+        ALLOWANCE.min(end.min(self.clock.now()) - began)
     }
 
     /// Makes an `attempt` that has no wait of its own, and makes it again after a grace period that
