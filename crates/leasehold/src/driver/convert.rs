@@ -6,7 +6,10 @@ use leasehold_core::{
 };
 
 use super::{Driver, adopt, caller::Caller, release};
-use crate::{error::Result, lease::Lease};
+use crate::{
+    error::{ErrorKind, Result},
+    lease::Lease,
+};
 
 /// Detaches the lease from this process, and returns it for another to adopt.
 pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
@@ -28,14 +31,16 @@ pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
     };
     if let Some(marker) = marker {
         let mut undelivered = Undelivered(&guard.driver, Some(&lease));
-        // The next adopter needs the marker. A release that fails is retried in the background.
-        let _ = Box::pin(release::release(&marker)).await;
-        undelivered.1 = None;
+        // The next adopter needs the marker. Without it, a lease would only look busy.
+        match Box::pin(release::release(&marker)).await {
+            Err(error) if error.kind() != ErrorKind::Lost => return Err(error),
+            _ => undelivered.1 = None,
+        }
     }
     Ok(lease)
 }
 
-/// Releases a lease if its hand-over is cancelled before the caller has it.
+/// Releases a lease if its hand-over fails or is cancelled before the caller has it.
 struct Undelivered<'a>(&'a Driver, Option<&'a Lease>);
 
 impl Drop for Undelivered<'_> {
