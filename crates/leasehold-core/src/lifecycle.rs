@@ -159,6 +159,11 @@ impl Lifecycle {
         }
     }
 
+    /// Notes that the store is asked to keep the lock for `ttl`.
+    pub fn asks(&mut self, ttl: Ttl) {
+        self.lease.asks(ttl);
+    }
+
     fn grant(
         &mut self,
         now: Instant,

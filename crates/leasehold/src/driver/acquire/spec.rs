@@ -40,6 +40,11 @@ impl LockSpec {
         };
         let owner = driver.shared.new_owner(&self.name, &self.label);
         let state = driver.begin((&self.name, &owner), terms, telemetry, Event::Acquire)?;
+        if self.crash_hold.is_some() {
+            // A release that fails must be retried for as long as the store keeps the lock.
+            let longest = self.ttl.covering(self.crash_hold);
+            state.lock().lifecycle.asks(longest);
+        }
         Ok(Caller::new(driver, state))
     }
 
