@@ -290,6 +290,11 @@ class SqlAlchemy(Bank):
                     self.deposit(session)
                     session.commit()
 
+    def test_no_listener_changes_how_queries_run(self) -> None:
+        """In SQLAlchemy 2.0, an empty one breaks `yield_per` with `selectinload`."""
+        with Session(self.engine) as session, self.locks.lock("a"):
+            self.assertFalse(session.dispatch.do_orm_execute)
+
     def test_another_thread_s_transaction_is_its_own(self) -> None:
         with Session(self.engine) as session:
             with self.locks.lock("a"):

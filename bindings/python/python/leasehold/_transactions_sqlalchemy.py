@@ -1,5 +1,7 @@
 """Reports SQLAlchemy's writes, and the sessions that may have more, to the locks around them."""
 
+import functools
+from collections.abc import Callable
 from typing import Any
 from weakref import WeakSet
 
@@ -42,6 +44,15 @@ def _on_session_use(session: Any, *_: object) -> None:
     note(session, _abort_session)
 
 
+def _reporting(connect: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(connect)
+    def wrapper(session: Any, *args: Any, **kwargs: Any) -> Any:
+        _on_session_use(session)
+        return connect(session, *args, **kwargs)
+
+    return wrapper
+
+
 def _abort_session(session: Any, writes: Writes) -> bool:
     """Its changes reach the database only with the next flush."""
     transaction = session.get_transaction()
@@ -74,7 +85,9 @@ def _roots(transaction: Any) -> list[Any]:
 if hasattr(orm, "ORMExecuteState"):  # version 1.4 or later
     event.listen(engine.Engine, "after_cursor_execute", _on_statement)
     event.listen(engine.Engine, "commit", _on_commit)
-    event.listen(orm.Session, "do_orm_execute", lambda it: _on_session_use(it.session))
+    # In SQLAlchemy 2.0, any listener for `do_orm_execute` breaks `yield_per` with `selectinload`.
+    _session: Any = orm.Session
+    _session._connection_for_bind = _reporting(_session._connection_for_bind)
     event.listen(orm.Session, "after_attach", _on_session_use)
     event.listen(orm.Session, "before_commit", _on_session_commit)
     event.listen(orm.Session, "after_transaction_end", _on_session_end)
