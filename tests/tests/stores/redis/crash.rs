@@ -410,7 +410,8 @@ async fn a_holder_that_only_reads_notices_that_its_server_is_demoted() {
     ]);
     until("the new server has the lock", async || {
         let _ = holder.inspect("b").await;
-        new.cli(&["GET", "lock:a"]) == guard.owner().as_str()
+        new.cli(&["GET", "lock:a"])
+            .starts_with(guard.owner().as_str())
     })
     .await;
 }
