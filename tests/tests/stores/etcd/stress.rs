@@ -188,10 +188,13 @@ async fn a_call_that_times_out_in_the_queue_for_leases_sends_nothing() {
     let is_full = async || delay.in_flight() >= LEASE_REQUESTS / 2;
     until("the limit is reached", is_full).await;
 
-    let before = filter.calls("Txn");
     let late = request(200);
-    let attempt = timeout(Duration::from_millis(10), store.acquire(&late));
-    attempt.await.unwrap_err();
+    // The attempt has joined the queue by the time that a later request is answered.
+    tokio::select! { biased;
+        attempt = store.acquire(&late) => panic!("it has not waited: {attempt:?}"),
+        status = store.inspect(&late.name) => drop(status.unwrap()),
+    }
+    let before = filter.calls("Txn");
     // The entry's task notices that before the withdrawal arrives.
     tokio::task::yield_now().await;
     let withdrawal = timeout(SOON, store.release(&late.name, &late.owner, None));
