@@ -7,7 +7,10 @@ use leasehold_testkit::{
     proxy::Proxy,
     servers::{Data, RedisServer},
 };
-use tokio::time::timeout;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::peer::{LONG, SOON};
 use crate::common::{assert_error, connect, cycle, enqueue, until};
@@ -109,6 +112,51 @@ async fn every_lock_type_survives_a_crash() {
         both.release().await.unwrap();
         assert!(cycle(&rival.lock("mutex")).await > token);
     }
+}
+
+/// The snapshot has a reader and a permit that were released afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_shared_token_falls_after_a_crash() {
+    let mut server = snapshotting().await;
+    let client = connect(&(server.url() + SLOW_GRACE)).await;
+    let (book, pool) = (client.rw_lock("book"), client.semaphore("pool", 3));
+    let (book, pool) = (book.with_ttl(LONG), pool.with_ttl(LONG));
+    let share = async || [book.read().await.unwrap(), pool.acquire().await.unwrap()];
+    let release = async |[first, second]: [Guard; 2]| {
+        let tokens = [first.fencing_token(), second.fencing_token()];
+        tokio::try_join!(first.release(), second.release()).unwrap();
+        tokens
+    };
+    let restored = share().await;
+    server.cli(&["SAVE"]);
+    release(restored).await;
+    let lost = release(share().await).await;
+    server.restart(Data::Kept);
+    let next = release(share().await).await;
+    assert!(next[0] > lost[0] && next[1] > lost[1], "{lost:?}, {next:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_in_a_grace_period_waits_for_no_other_lock() {
+    let mut server = snapshotting().await;
+    let proxy = Proxy::start(server.address()).await;
+    let client = connect(&format!("redis://{}?grace=1m", proxy.address())).await;
+    let take = async |name: String| client.lock(name).with_ttl(LONG).acquire().await.unwrap();
+    let (guard, mut others) = (take("a".into()).await, Vec::new());
+    for number in 0..8 {
+        others.push(take(format!("other-{number}")).await);
+    }
+    server.restart(Data::Kept);
+    until_restored(&client, &guard).await;
+    proxy.distance(Duration::from_millis(200));
+    // Their requests overlap, so one of them is always in flight.
+    let mut writers = JoinSet::new();
+    for other in others {
+        writers.spawn(async move { while other.extend(LONG).await.is_ok() {} });
+        sleep(Duration::from_millis(25)).await;
+    }
+    timeout(SOON, guard.release()).await.unwrap().unwrap();
+    assert_eq!(server.cli(&["EXISTS", "lock:a"]), "0");
 }
 
 /// The rival is the first to reach the new process.

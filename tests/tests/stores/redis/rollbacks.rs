@@ -2,12 +2,7 @@
 
 use std::path::Path;
 
-use leasehold_testkit::{
-    checker::{Check, Violation},
-    history::What,
-    servers::Data,
-    sim::dice::Dice,
-};
+use leasehold_testkit::{checker::Check, history::What, servers::Data, sim::dice::Dice};
 use leasehold_tests::chaos::{Actors, Workload, assert_none, now};
 use tokio::runtime::Runtime;
 
@@ -24,21 +19,12 @@ pub(super) const EVERY_TYPE: Workload = Workload {
     hold_ms: Some(400),
 };
 
-/// Fails on any violation but the documented one, and prints how many holders were stopped.
+/// Fails on any violation, and prints how many holders were stopped.
 pub(super) fn check_history(actors: Actors) {
-    let (history, mut violations) = actors.finish(&Runtime::new().unwrap(), now());
+    let (history, violations) = actors.finish(&Runtime::new().unwrap(), now());
     let count = |is: fn(&What) -> bool| history.iter().filter(|it| is(&it.what)).count();
     let holds = count(|it| matches!(it, What::Granted { .. }));
     let stopped = count(|it| matches!(it, What::Lost { .. }));
-    // New readers or permits can join those that a rollback has restored, under their old token.
-    let is_shared = |it: &str| {
-        !it.split("; then ")
-            .skip(1)
-            .any(|it| it.contains("Exclusive"))
-    };
-    let is_join = |it: &mut Violation| it.check == Check::TokenOrder && is_shared(&it.seen);
-    let joins = violations.extract_if(.., is_join).count();
-    eprintln!("{joins} pairs of holds have a falling shared token");
     let overlaps = violations.iter().filter(|it| it.check == Check::Overlap);
     eprintln!(
         "{holds} holds, {stopped} stopped, {} overlaps",

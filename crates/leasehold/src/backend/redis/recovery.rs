@@ -1,12 +1,21 @@
 //! What a client remembers of an outage across its connections, because a cluster's promoted primary
 //! gets a new one.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+};
 
 use leasehold_core::Instant;
 
-use super::config::Config;
+use super::{config::Config, release::Release};
 use crate::{backend::common::activity::Demand, clock::Clock};
+
+/// How many releases of readers and permits a client can repeat after a rollback.
+const REMEMBERED: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Recovery {
@@ -14,6 +23,7 @@ pub(super) struct Recovery {
     has_failed_call: AtomicBool,
     /// Until when a server may be in its grace period, in nanoseconds; 0 if none has been.
     grace_end: AtomicU64,
+    shared_releases: Mutex<VecDeque<Release>>,
 }
 
 impl Recovery {
@@ -22,6 +32,7 @@ impl Recovery {
             clock,
             has_failed_call: AtomicBool::new(false),
             grace_end: AtomicU64::new(0),
+            shared_releases: Mutex::default(),
         }
     }
 
@@ -43,6 +54,23 @@ impl Recovery {
 
     pub(super) fn expect_grace(&self, end: Instant) {
         self.grace_end.fetch_max(end.as_nanos(), SeqCst);
+    }
+
+    pub(super) fn note_shared_release(&self, release: Release) {
+        let mut releases = self.releases();
+        if releases.len() == REMEMBERED {
+            releases.pop_front();
+        }
+        releases.push_back(release);
+    }
+
+    /// The oldest is first.
+    pub(super) fn shared_releases(&self) -> VecDeque<Release> {
+        self.releases().clone()
+    }
+
+    fn releases(&self) -> MutexGuard<'_, VecDeque<Release>> {
+        (self.shared_releases.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a pushed grant may come from a server that lacks the rightful holder.

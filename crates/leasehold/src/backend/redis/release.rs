@@ -2,16 +2,35 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{HolderKind, Name, Owner, Released};
+use leasehold_core::{HolderKind, Mode, Name, Owner, Released};
 
 use super::{
     Redis,
     batcher::BatchedOp,
-    failure, reply,
+    config::Config,
+    failure,
+    keys::Keys,
+    reply,
     script::{Call, DROP, FORCE, RELEASE},
     wire,
 };
 use crate::{backend::Failure, error::ErrorKind, task::spawn};
+
+/// The arguments of `release.lua`.
+#[derive(Clone, Debug)]
+pub(super) struct Release {
+    name: Name,
+    owner: Owner,
+    min_hold: Option<Duration>,
+}
+
+impl Release {
+    pub(super) fn call(&self, config: &Config) -> Call {
+        Call::new(&RELEASE, &Keys::new(config.prefix(), &self.name).all())
+            .arg(self.owner.as_str())
+            .number(wire::millis(self.min_hold))
+    }
+}
 
 impl Redis {
     /// Gives up what `owner` has of `name`.
@@ -44,10 +63,19 @@ impl Redis {
     ) -> Result<Released, Failure> {
         // A queue of dead waiters is passed in steps, so that no single call takes long.
         const STEPS: usize = 100;
-        let call = Call::new(&RELEASE, &self.keys(name).all())
-            .arg(owner.as_str())
-            .number(wire::millis(min_hold))
-            .about(owner);
+        let release = Release {
+            name: name.clone(),
+            owner: owner.clone(),
+            min_hold,
+        };
+        let call = release.call(&self.config).about(owner);
+        // Only a guard's owner is never used again, so only its release can be repeated.
+        let lease = self.config.activity.reclaim(owner, true);
+        if let Some(recovery) = &self.router.recovery
+            && lease.is_some_and(|(_, it)| it.mode != Mode::Exclusive)
+        {
+            recovery.note_shared_release(release);
+        }
         let reply = match self.servers.run_once(&call).await {
             Err(fault)
                 if fault.is_elsewhere() && self.drop_alone(name, owner, min_hold).await? =>

@@ -3,8 +3,9 @@
 
 use std::{
     borrow::Borrow,
+    collections::HashMap,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -12,7 +13,7 @@ use std::{
 
 use leasehold_core::{Instant, Name, Owner, Reclaim};
 use redis::{Pipeline, Value};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 
 use super::{Connection, Fault, Timeouts, epoch::Epoch, handshake::ServerInfo};
 use crate::backend::{
@@ -32,13 +33,13 @@ pub(super) struct Grace {
     config: Config,
     recovery: Option<Arc<Recovery>>,
     /// Unset until it is known, and `None` if the server has no such protection.
-    epoch: OnceLock<Option<Epoch>>,
+    epoch: SetOnce<Option<Epoch>>,
     /// Spares healthy requests everything else.
     is_over: AtomicBool,
     has_written: AtomicBool,
-    /// Each request that may reclaim has a receiver. A release waits until there is none, or its lock
-    /// could return. Unlike a lock, this lets no busy caller delay a renewal.
-    reclaiming: watch::Sender<()>,
+    /// Each request that may reclaim an owner's lease has a receiver. Its release waits until there is
+    /// none, or the lock could return. Unlike a lock, this lets no busy caller delay a renewal.
+    reclaiming: Mutex<HashMap<Owner, watch::Sender<()>>>,
 }
 
 /// A grace period that has not ended.
@@ -68,10 +69,10 @@ impl Grace {
         let this = Self {
             config: config.clone(),
             recovery: recovery.filter(|_| server.run.is_some()),
-            epoch: OnceLock::new(),
+            epoch: SetOnce::new(),
             is_over: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
-            reclaiming: watch::Sender::new(()),
+            reclaiming: Mutex::default(),
         };
         let Some(recovery) = &this.recovery else {
             this.learn(None);
@@ -105,18 +106,23 @@ impl Grace {
         let _ = self.epoch.set(epoch);
     }
 
-    /// Whether these calls can be sent as they are, without a look at the epoch.
-    pub(super) fn passes<C: Borrow<Call>>(&self, calls: &[C]) -> bool {
+    /// Notes whether these calls write, and returns whether they need a look at the epoch first.
+    pub(super) fn screen<C: Borrow<Call>>(&self, calls: &[C]) -> bool {
         if calls.iter().all(|it| it.borrow().is_read()) {
-            return true;
+            return false;
         }
         self.has_written.store(true, SeqCst);
-        self.is_over.load(SeqCst)
+        !self.is_over.load(SeqCst)
     }
 
     /// Whether a call that writes has come since this was last asked.
     pub(super) fn take_write(&self) -> bool {
         self.has_written.swap(false, SeqCst)
+    }
+
+    fn reclaiming(&self, owner: &Owner) -> watch::Sender<()> {
+        let mut all = (self.reclaiming.lock()).unwrap_or_else(PoisonError::into_inner);
+        all.entry(owner.clone()).or_default().clone()
     }
 
     fn reclaims(&self, epoch: &Epoch, owners: &[&Owner], is_release: bool) -> Vec<Call> {
@@ -169,6 +175,24 @@ impl Connection {
         Ok(period.map(|(epoch, end)| Period { epoch, end }))
     }
 
+    /// Repeats the latest releases of readers and permits in a grace period, the last first. A new holder
+    /// would otherwise join those that a rollback has restored, and get their old fencing token.
+    pub(super) async fn repeat_releases(&self) {
+        let (Some(recovery), Some(_)) = (&self.grace.recovery, self.grace.epoch.wait().await)
+        else {
+            return;
+        };
+        let is_in_grace = async || matches!(self.grace_period().await, Ok(Some(_)));
+        // One at a time, so that a fleet's repeats delay no reclaim.
+        for release in recovery.shared_releases().iter().rev() {
+            if !is_in_grace().await {
+                return;
+            }
+            // In a cluster, another primary may have the name.
+            let _ = self.run(&release.call(&self.grace.config)).await;
+        }
+    }
+
     /// Runs `epoch.lua`. The epoch stays unknown while the slot of its key is being migrated.
     async fn note_epoch(&self) -> Result<(), Fault> {
         let config = &self.grace.config;
@@ -205,13 +229,15 @@ impl Connection {
         let calls = calls.iter().map(|it| period.admit(it.borrow()));
         let calls = calls.collect::<Result<Vec<_>, _>>()?;
         let is_release = calls.iter().any(Call::is_release);
-        let _reclaiming = if is_release {
-            self.grace.reclaiming.closed().await;
-            None
-        } else {
-            Some(self.grace.reclaiming.subscribe())
-        };
         let owners = Vec::from_iter(calls.iter().flat_map(|it| &it.owners));
+        let mut in_flight = Vec::new();
+        for owner in &owners {
+            let reclaiming = self.grace.reclaiming(owner);
+            match is_release {
+                true => reclaiming.closed().await,
+                false => in_flight.push(reclaiming.subscribe()),
+            }
+        }
         let mut is_cached = true;
         loop {
             let reclaims = self.grace.reclaims(&period.epoch, &owners, is_release);

@@ -36,8 +36,13 @@ impl Connection {
                 None => pending().await,
             }
         };
+        let repeats = async {
+            self.repeat_releases().await;
+            pending().await
+        };
         tokio::select! { biased;
             () = role => {}
+            () = repeats => {}
             () = self.watch_evictions(config, router), if server.can_evict && !router.is_for_node() => {}
         }
     }
@@ -47,7 +52,7 @@ impl Connection {
         loop {
             let mut quiet = 0;
             while quiet < TICKS {
-                self.is_used_within(TICK, config).await;
+                self.pause(TICK, config).await;
                 quiet = if self.grace.take_write() {
                     0
                 } else {
@@ -68,7 +73,10 @@ impl Connection {
     /// Also for a client whose locks are too brief to be seen, because its grants may need the count.
     async fn count_replicas(&self, config: &Config) {
         loop {
-            if (self.is_used_within(TICK * TICKS, config).await || is_holding(config))
+            config.activity.until_active().await;
+            let traffic = self.stalls.traffic();
+            self.pause(TICK * TICKS, config).await;
+            if (self.stalls.traffic() != traffic || is_holding(config))
                 && let Some(role) = self.role().await
             {
                 let Some(count) = handshake::count_replicas(&role) else {
@@ -83,7 +91,7 @@ impl Connection {
     async fn watch_evictions(&self, config: &Config, router: &Router) {
         let mut evicted = 0;
         loop {
-            self.is_used_within(TICK * TICKS, config).await;
+            self.pause(TICK * TICKS, config).await;
             if is_holding(config)
                 && let Some(count) = self.evicted_keys().await
                 && mem::replace(&mut evicted, count) < count
@@ -94,11 +102,9 @@ impl Connection {
     }
 
     /// Waits until the client is not idle, and then for `span`.
-    async fn is_used_within(&self, span: Duration, config: &Config) -> bool {
+    async fn pause(&self, span: Duration, config: &Config) {
         config.activity.until_active().await;
-        let traffic = self.stalls.traffic();
         self.clock.sleep_until(self.clock.now().after(span)).await;
-        self.stalls.traffic() != traffic
     }
 
     async fn role(&self) -> Option<Value> {

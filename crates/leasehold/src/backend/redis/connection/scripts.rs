@@ -14,7 +14,7 @@ impl Connection {
     /// Runs a script, as far as a grace period allows.
     pub(in crate::backend::redis) async fn run(&self, call: &Call) -> Result<Value, Fault> {
         // On the heap: each request would carry room for it.
-        if !self.grace.passes(&[call])
+        if self.grace.screen(&[call])
             && let Some(period) = Box::pin(self.grace_period()).await?
         {
             let mut answers = Box::pin(self.run_in_grace(&period, &[call], Timeouts::CALL)).await?;
@@ -58,7 +58,7 @@ impl Connection {
         timeouts: Timeouts,
     ) -> Vec<Result<Value, Fault>> {
         let answers = async {
-            if !self.grace.passes(calls)
+            if self.grace.screen(calls)
                 && let Some(period) = Box::pin(self.grace_period()).await?
             {
                 return Box::pin(self.run_in_grace(&period, calls, timeouts)).await;
@@ -109,7 +109,7 @@ impl Connection {
     /// Runs a script at a member of a cluster that is about to get its slot.
     pub(in crate::backend::redis) async fn run_asking(&self, call: &Call) -> Result<Value, Fault> {
         let mut call = call.clone();
-        if !self.grace.passes(&[&call])
+        if self.grace.screen(&[&call])
             && let Some(period) = self.grace_period().await?
         {
             call = period.admit(&call)?;
