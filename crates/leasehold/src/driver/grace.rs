@@ -48,7 +48,7 @@ impl Shared {
     pub(crate) fn grace_since(&self, began: Instant) -> Duration {
         // The next step adds what is left of a period by itself.
         let end = Instant::from_nanos(self.grace_end.load(Relaxed));
-        ALLOWANCE.min(end.min(self.clock.now()) - began)
+        end.min(self.clock.now()) - began.max(end.before(ALLOWANCE))
     }
 
     /// Makes an `attempt` that has no wait of its own, and makes it again after a grace period that

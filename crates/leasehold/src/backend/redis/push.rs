@@ -156,10 +156,11 @@ impl Router {
     fn doubts_grants(&self) -> bool {
         self.confirms
             || self.quorum.as_ref().is_some_and(|it| !it.is_recent())
-            || self
-                .recovery
-                .as_deref()
-                .is_some_and(Recovery::may_be_in_grace)
+            || self.may_be_in_grace()
+    }
+
+    pub(super) fn may_be_in_grace(&self) -> bool {
+        (self.recovery.as_deref()).is_some_and(Recovery::may_be_in_grace)
     }
 
     /// Whether a grant was told already. Its lock may have been released since, and then the driver

@@ -65,8 +65,8 @@ impl Recovery {
     }
 
     /// The oldest is first.
-    pub(super) fn shared_releases(&self) -> VecDeque<Release> {
-        self.releases().clone()
+    pub(super) fn shared_releases(&self) -> Vec<Release> {
+        self.releases().clone().into()
     }
 
     fn releases(&self) -> MutexGuard<'_, VecDeque<Release>> {

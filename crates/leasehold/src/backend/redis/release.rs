@@ -42,7 +42,8 @@ impl Redis {
     ) -> Result<Released, Failure> {
         self.batcher.settle(owner).await;
         let mut released = None;
-        if min_hold.is_none() && !self.contended.is(name) {
+        // Only the whole call waits for the reclaims in flight, which could bring the lock back.
+        if min_hold.is_none() && !self.contended.is(name) && !self.router.may_be_in_grace() {
             released = self.give_up_free(name, owner).await?;
         }
         let released = match released {
@@ -69,13 +70,6 @@ impl Redis {
             min_hold,
         };
         let call = release.call(&self.config).about(owner);
-        // Only a guard's owner is never used again, so only its release can be repeated.
-        let lease = self.config.activity.reclaim(owner, true);
-        if let Some(recovery) = &self.router.recovery
-            && lease.is_some_and(|(_, it)| it.mode != Mode::Exclusive)
-        {
-            recovery.note_shared_release(release);
-        }
         let reply = match self.servers.run_once(&call).await {
             Err(fault)
                 if fault.is_elsewhere() && self.drop_alone(name, owner, min_hold).await? =>
@@ -87,6 +81,13 @@ impl Redis {
             reply => reply?,
         };
         let (released, mut left) = reply::released(&reply)?;
+        // Without a guard, it is a withdrawal, whose owner may be used again.
+        if let Some(recovery) = &self.router.recovery
+            && let Some((_, lease)) = self.config.activity.reclaim(owner, true)
+            && lease.mode != Mode::Exclusive
+        {
+            recovery.note_shared_release(release);
+        }
         for _ in 0..STEPS {
             match left.as_deref() {
                 None => break,

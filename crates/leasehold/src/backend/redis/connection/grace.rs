@@ -5,7 +5,7 @@ use std::{
     borrow::Borrow,
     collections::HashMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -26,6 +26,9 @@ use crate::backend::{
         wire,
     },
 };
+
+/// Few, so that the repeated releases of a fleet delay no reclaim.
+const REPEATS_IN_FLIGHT: usize = 16;
 
 /// What one connection knows of its server's grace period.
 #[derive(Debug)]
@@ -120,9 +123,8 @@ impl Grace {
         self.has_written.swap(false, SeqCst)
     }
 
-    fn reclaiming(&self, owner: &Owner) -> watch::Sender<()> {
-        let mut all = (self.reclaiming.lock()).unwrap_or_else(PoisonError::into_inner);
-        all.entry(owner.clone()).or_default().clone()
+    fn reclaiming(&self) -> MutexGuard<'_, HashMap<Owner, watch::Sender<()>>> {
+        (self.reclaiming.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     fn reclaims(&self, epoch: &Epoch, owners: &[&Owner], is_release: bool) -> Vec<Call> {
@@ -171,7 +173,10 @@ impl Connection {
         };
         let end = epoch.and_then(|it| it.grace_end(self.grace.config.grace));
         let period = epoch.zip(end.filter(|end| self.clock.now() < *end));
-        self.grace.is_over.store(period.is_none(), SeqCst);
+        if period.is_none() {
+            self.grace.is_over.store(true, SeqCst);
+            *self.grace.reclaiming() = HashMap::new();
+        }
         Ok(period.map(|(epoch, end)| Period { epoch, end }))
     }
 
@@ -182,14 +187,13 @@ impl Connection {
         else {
             return;
         };
-        let is_in_grace = async || matches!(self.grace_period().await, Ok(Some(_)));
-        // One at a time, so that a fleet's repeats delay no reclaim.
-        for release in recovery.shared_releases().iter().rev() {
-            if !is_in_grace().await {
+        for releases in recovery.shared_releases().rchunks(REPEATS_IN_FLIGHT) {
+            let Ok(Some(period)) = self.grace_period().await else {
                 return;
-            }
+            };
+            let calls = Vec::from_iter(releases.iter().map(|it| it.call(&self.grace.config)));
             // In a cluster, another primary may have the name.
-            let _ = self.run(&release.call(&self.grace.config)).await;
+            let _ = self.run_in_grace(&period, &calls, Timeouts::CALL).await;
         }
     }
 
@@ -231,8 +235,8 @@ impl Connection {
         let is_release = calls.iter().any(Call::is_release);
         let owners = Vec::from_iter(calls.iter().flat_map(|it| &it.owners));
         let mut in_flight = Vec::new();
-        for owner in &owners {
-            let reclaiming = self.grace.reclaiming(owner);
+        for &owner in &owners {
+            let reclaiming = (self.grace.reclaiming().entry(owner.clone()).or_default()).clone();
             match is_release {
                 true => reclaiming.closed().await,
                 false => in_flight.push(reclaiming.subscribe()),
