@@ -1,12 +1,13 @@
 """A lock that ends before Django or SQLAlchemy commits is refused, and similar programs run."""
 
 import asyncio
+import contextvars
 import os
 import threading
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 
 import django
 import pymysql
@@ -72,6 +73,23 @@ class Bank(Case):
 
     def refused(self) -> AbstractContextManager[object]:
         return self.assertRaisesRegex(Invalid, "commit inside the lock, or call claim")
+
+    def outlive_a_lock(self, work: Callable[[Callable[[], None]], None]) -> None:
+        """Run `work` in a thread that inherits a lock's context. Its argument ends the lock."""
+        barrier = threading.Barrier(2, timeout=TIMEOUT)
+
+        def await_the_release() -> None:
+            barrier.wait()
+            barrier.wait()
+
+        with ThreadPoolExecutor(1) as pool:
+            try:
+                with self.locks.lock("a"):
+                    done = pool.submit(contextvars.copy_context().run, work, await_the_release)
+                    barrier.wait()
+            finally:
+                barrier.wait()
+            done.result()
 
 
 class Django(Bank):
@@ -199,6 +217,15 @@ class Django(Bank):
                 pool.submit(end, guard).result()
         self.assertEqual(self.balance(), 2)
 
+    def test_a_thread_that_outlives_the_block_has_its_own_transaction(self) -> None:
+        def audit(await_the_release: Callable[[], None]) -> None:
+            with closing(connections[self.alias]), self.atomic():
+                self.deposit()
+                await_the_release()
+
+        self.outlive_a_lock(audit)
+        self.assertEqual(self.balance(), 1)
+
     def test_a_test_case_behaves_as_production_does(self) -> None:
         outer = self
 
@@ -303,6 +330,35 @@ class SqlAlchemy(Bank):
                 thread.join()
             session.commit()
         self.assertEqual(self.balance(), 1)
+
+    def test_a_thread_that_outlives_the_block_has_its_own_transaction(self) -> None:
+        def audit(await_the_release: Callable[[], None]) -> None:
+            with Session(self.engine) as session:
+                session.execute(DEPOSIT)
+                self.deposit(session)
+                await_the_release()
+                session.commit()
+
+        self.outlive_a_lock(audit)
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_write_of_a_finished_call_in_a_thread_is_refused(self) -> None:
+        async def work(session: Session) -> None:
+            async with self.locks.lock("a"):
+                await asyncio.to_thread(session.execute, DEPOSIT)
+
+        def with_a_kept_context(session: Session) -> None:
+            with ThreadPoolExecutor(1) as pool, self.locks.lock("a"):
+                context = contextvars.copy_context()
+                pool.submit(context.run, session.execute, DEPOSIT).result()
+
+        for program in (lambda it: asyncio.run(work(it)), with_a_kept_context):
+            with Session(self.engine) as session:
+                with self.refused():
+                    program(session)
+                with self.refused():
+                    session.commit()
+        self.assertEqual(self.balance(), 0)
 
 
 class SqlAlchemyOnMysql(SqlAlchemy):

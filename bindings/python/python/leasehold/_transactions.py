@@ -3,14 +3,16 @@
 The frameworks report their statements here, so a lock that writes nothing has nothing to look up.
 """
 
+import gc
 import re
 import sys
 import threading
 from collections.abc import Callable
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
+from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from ._errors import Invalid
 
@@ -29,6 +31,8 @@ class Use(NamedTuple):
     """If the transaction has unprotected changes, marks it for rollback and returns True."""
     user: object
     """The task or thread that used it last."""
+    has_finished: Callable[[], bool]
+    """Whether that task, or that thread's call, is over."""
     is_claimed: bool
 
 
@@ -55,9 +59,8 @@ class Writes:
         for reference in self.uses.keyrefs():
             if (transaction := reference()) is None or not (use := self.uses.get(transaction)):
                 continue
-            # A task that outlives the block has a transaction of its own.
-            goes_on = use.user is not current and not getattr(use.user, "done", lambda: True)()
-            if not use.is_claimed and not goes_on:
+            # A task or a thread that outlives the block has a transaction of its own.
+            if not use.is_claimed and (use.user == current or use.has_finished()):
                 is_early |= use.abort(transaction, self)
         return uncommitted() if is_early else None
 
@@ -103,7 +106,25 @@ def note(transaction: object, abort: Callable[[Any, Writes], bool], sql: str = "
         if writes.uses is None:
             writes.uses = WeakKeyDictionary()
         is_claimed = sql.startswith(_CLAIM) or writes.is_claimed(transaction)
-        writes.uses[transaction] = Use(abort, task_or_thread(), is_claimed)
+        user = task_or_thread()
+        has_finished = getattr(user, "done", None) or partial(_has_left, ref(_current_context()))
+        writes.uses[transaction] = Use(abort, user, has_finished, is_claimed)
+
+
+def _current_context() -> Context:
+    """`contextvars` returns only copies, but a token refers to the context that made it."""
+    token = watching.set(watching.get())
+    return next(it for it in gc.get_referents(token) if isinstance(it, Context))
+
+
+def _has_left(reference: ref[Context]) -> bool:
+    """A pool's thread outlives its calls, but each runs in a context that admits one at a time."""
+    try:
+        if (context := reference()) is not None:
+            context.run(bool)
+    except RuntimeError:
+        return False
+    return True
 
 
 def forget(transaction: object) -> None:
