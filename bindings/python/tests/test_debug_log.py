@@ -58,12 +58,14 @@ class DebugLog(Case):
                 with contextlib.suppress(leasehold.Lost):
                     guard.release()
 
+            # A multi-lock logs each name, at a fifth of the cost of single locks.
+            flood = memory.lock(*(f"flood/{number}" for number in range(50)))
             [handler] = logging.getLogger().handlers
             with handler.lock:  # blocks the logger
                 for number in range(250):
                     lose(f"lost/{number}")
-                    for _ in range(10):
-                        memory.lock("flood").acquire().release()
+                    if number % 5 == 4:
+                        flood.acquire().release()
             has_caught_up = threading.Event()
             handler.addFilter(lambda it: '"last"' in it.getMessage() and has_caught_up.set() or 1)
             memory.lock("last").acquire().release()
@@ -71,7 +73,7 @@ class DebugLog(Case):
         """)
         self.assertEqual(len(re.findall(r'ERROR lock "lost/\d+": lost', log)), 250)
         dropped = sum(map(int, re.findall(r"DEBUG (\d+) debug records were dropped", log)))
-        logged = len(re.findall(r'DEBUG lock "(flood|lost/\d+)"', log))
+        logged = len(re.findall(r'DEBUG lock "(flood|lost)/\d+"', log))
         self.assertEqual((dropped > 0, dropped + logged), (True, 250 * 11 * 2))
 
     def test_it_has_no_password_and_no_lease(self) -> None:
