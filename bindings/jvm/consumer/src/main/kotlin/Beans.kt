@@ -1,5 +1,6 @@
 import dev.leasehold.spring.LockContext
 import dev.leasehold.spring.WithLock
+import org.springframework.boot.SpringApplication
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration
 import org.springframework.boot.runApplication
 import org.springframework.context.annotation.Import
@@ -56,11 +57,39 @@ class Bank : Ledger, Keyed<Long> {
 @Service
 class Branch : Ledger by object : Ledger {}
 
+@Service
+class Teller {
+    @WithLock("accounts/#{#id}")
+    fun deposit(id: Long = 7) = LockContext.currentGuard().check()
+}
+
+@Service
+class InALambda : Teller() {
+    fun handle(id: Long) = Runnable { if (id > 0) deposit(id) }.run()
+}
+
+@Service
+class WithADefault : Teller() {
+    fun handle() = deposit()
+}
+
+@Service
+class ThroughItsProxy : Teller() {
+    fun handle(proxy: ThroughItsProxy) = Runnable { proxy.deposit() }.run()
+
+    @WithLock("accounts/#{#id}")
+    fun locked(id: Long) = Runnable { deposit(id) }.run()
+}
+
 @EnableAutoConfiguration
-@Import(Bank::class, Branch::class)
+@Import(Bank::class, Branch::class, ThroughItsProxy::class)
 class Application
 
 fun main(arguments: Array<String>) {
+    for (bean in listOf(InALambda::class.java, WithADefault::class.java)) {
+        val failure = runCatching { SpringApplication(Application::class.java, bean).run().close() }
+        check("handle calls it on this" in failure.exceptionOrNull().toString()) { "$bean: $failure" }
+    }
     runApplication<Application>(*arguments).use { context ->
         val bank = context.getBean(Bank::class.java)
         val seven =
@@ -76,6 +105,10 @@ fun main(arguments: Array<String>) {
             )
         check(seven.all { it == "accounts/7" }) { seven }
         check(bank.named(AccountId(7), listOf(AccountId(9))) == "accounts/7, accounts/9")
+        context.getBean(ThroughItsProxy::class.java).let {
+            it.handle(it)
+            it.locked(7)
+        }
         println(runCatching { bank.hidden(AccountId(7)) }.exceptionOrNull())
     }
 }

@@ -16,8 +16,13 @@ import org.springframework.asm.Type;
  * operand stack, and forgets what it cannot follow, such as a copy in a local variable.
  */
 final class ReceiverTracker extends MethodVisitor implements Opcodes {
-  private final boolean isThisTheBean;
+  static final int NO_VARIABLE = -1;
+
   private final Consumer<String> onCall;
+  private final boolean isInAnonymousClass;
+
+  /** The local variable that holds the bean. */
+  private int beanVariable;
 
   /** The slots that hold the bean, counted from the top of the stack. */
   private BitSet stack = new BitSet();
@@ -28,15 +33,33 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
   private boolean isReachable = true;
 
   /**
-   * Creates one for an instance method.
+   * Creates one for a method.
    *
-   * @param isThisTheBean false in an anonymous class, whose outer instance is the bean
-   * @param onCall receives the name and the descriptor of each callee
+   * @param beanVariable {@link #NO_VARIABLE} in an anonymous class, whose outer instance is the
+   *     bean
+   * @param onCall receives the name and the descriptor of each callee, after its class if it is
+   *     static
    */
-  ReceiverTracker(boolean isThisTheBean, Consumer<String> onCall) {
+  ReceiverTracker(int beanVariable, Consumer<String> onCall) {
     super(SpringAsmInfo.ASM_VERSION);
-    this.isThisTheBean = isThisTheBean;
+    this.isInAnonymousClass = beanVariable == NO_VARIABLE;
+    this.beanVariable = beanVariable;
     this.onCall = onCall;
+  }
+
+  /**
+   * The variable that stands for {@code this} in a static method: its first parameter of its own
+   * class. Kotlin compiles lambdas and default arguments to such methods.
+   */
+  static int receiverOfStatic(String owner, String descriptor) {
+    int variable = 0;
+    for (Type parameter : Type.getArgumentTypes(descriptor)) {
+      if (parameter.equals(Type.getObjectType(owner))) {
+        return variable;
+      }
+      variable += parameter.getSize();
+    }
+    return NO_VARIABLE;
   }
 
   @Override
@@ -44,9 +67,12 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
     int size = opcode == LLOAD || opcode == DLOAD || opcode == LSTORE || opcode == DSTORE ? 2 : 1;
     if (opcode <= ALOAD) {
       replace(0, size);
-      stack.set(0, isThisTheBean && opcode == ALOAD && variable == 0);
+      stack.set(0, opcode == ALOAD && variable == beanVariable);
     } else {
       replace(size, 0);
+      if (variable == beanVariable) {
+        beanVariable = NO_VARIABLE;
+      }
     }
   }
 
@@ -56,7 +82,7 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
     int receiver = opcode == GETFIELD || opcode == PUTFIELD ? 1 : 0;
     if (opcode == GETFIELD || opcode == GETSTATIC) {
       replace(receiver, size);
-      stack.set(0, !isThisTheBean && name.equals("this$0"));
+      stack.set(0, isInAnonymousClass && name.equals("this$0"));
     } else {
       replace(receiver + size, 0);
     }
@@ -66,9 +92,7 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
   public void visitMethodInsn(
       int opcode, String owner, String name, String descriptor, boolean isInterface) {
     int slots = argumentSlots(descriptor) + (opcode == INVOKESTATIC ? 0 : 1);
-    if (opcode != INVOKESTATIC && stack.get(slots - 1)) {
-      onCall.accept(name + descriptor);
-    }
+    report(opcode == INVOKESTATIC, owner, name, descriptor, slots);
     replace(slots, Type.getReturnType(descriptor).getSize());
   }
 
@@ -77,14 +101,19 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
   public void visitInvokeDynamicInsn(
       String name, String descriptor, Handle bootstrap, Object... arguments) {
     int slots = argumentSlots(descriptor);
-    if (slots > 0
-        && stack.get(slots - 1)
-        && arguments.length > 1
-        && arguments[1] instanceof Handle body
-        && body.getTag() != H_INVOKESTATIC) {
-      onCall.accept(body.getName() + body.getDesc());
+    if (arguments.length > 1 && arguments[1] instanceof Handle body) {
+      boolean isStatic = body.getTag() == H_INVOKESTATIC;
+      report(isStatic, body.getOwner(), body.getName(), body.getDesc(), slots);
     }
     replace(slots, Type.getReturnType(descriptor).getSize());
+  }
+
+  /** Reports a call whose first arguments fill {@code slots}, if the bean is its receiver. */
+  private void report(boolean isStatic, String owner, String name, String descriptor, int slots) {
+    int receiver = isStatic ? receiverOfStatic(owner, descriptor) : 0;
+    if (receiver != NO_VARIABLE && receiver < slots && stack.get(slots - 1 - receiver)) {
+      onCall.accept((isStatic ? owner + "." : "") + name + descriptor);
+    }
   }
 
   @Override

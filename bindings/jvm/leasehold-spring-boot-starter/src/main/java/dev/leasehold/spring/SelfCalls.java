@@ -9,13 +9,13 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.asm.ClassReader;
 import org.springframework.asm.ClassVisitor;
 import org.springframework.asm.MethodVisitor;
-import org.springframework.asm.Opcodes;
 import org.springframework.asm.SpringAsmInfo;
 import org.springframework.asm.Type;
 import org.springframework.core.annotation.AnnotatedElementUtils;
@@ -56,7 +56,7 @@ final class SelfCalls {
     }
   }
 
-  /** Follows lambdas and private methods up to a method that others can call. */
+  /** Follows lambdas, and private and static methods, up to a method that others can call. */
   private Optional<String> unlockedCaller(Method callee, Set<String> needed, Set<Method> seen) {
     for (Call call : callsOf(callee)) {
       Method caller = call.caller();
@@ -66,7 +66,8 @@ final class SelfCalls {
       if (!seen.add(caller) || !runsOnTarget(caller)) {
         continue;
       }
-      if (isPrivate(caller) && (caller.isSynthetic() || !callsOf(caller).isEmpty())) {
+      if (isStatic(caller)
+          || (isPrivate(caller) && (caller.isSynthetic() || !callsOf(caller).isEmpty()))) {
         Optional<String> outer = unlockedCaller(caller, needed, seen);
         if (outer.isPresent()) {
           return outer;
@@ -79,6 +80,10 @@ final class SelfCalls {
   }
 
   private List<Call> callsOf(Method callee) {
+    if (isStatic(callee)) {
+      String qualified = Type.getInternalName(callee.getDeclaringClass()) + "." + signature(callee);
+      return calls.stream().filter(it -> it.signature().equals(qualified)).toList();
+    }
     if (isPrivate(callee)) {
       return calls.stream()
           .filter(it -> it.callerClass().equals(callee.getDeclaringClass()))
@@ -96,6 +101,7 @@ final class SelfCalls {
   /** A final method and a bridge run on the proxy, and an overridden one may never run. */
   private boolean runsOnTarget(Method method) {
     return isPrivate(method)
+        || isStatic(method)
         || (!Modifier.isFinal(method.getModifiers())
             && !method.isBridge()
             && AnnotatedMethods.leadsTo(method, method, beanClass));
@@ -122,9 +128,14 @@ final class SelfCalls {
           public @Nullable MethodVisitor visitMethod(
               int access, String name, String descriptor, String generic, String[] thrown) {
             Method caller = isOwner ? declared(type, name + descriptor) : type.getEnclosingMethod();
-            return (access & Opcodes.ACC_STATIC) != 0
-                ? null
-                : new ReceiverTracker(isOwner, it -> calls.add(new Call(caller, owner, it)));
+            Consumer<String> onCall = it -> calls.add(new Call(caller, owner, it));
+            if (!Modifier.isStatic(access)) {
+              return new ReceiverTracker(isOwner ? 0 : ReceiverTracker.NO_VARIABLE, onCall);
+            }
+            int bean = ReceiverTracker.receiverOfStatic(Type.getInternalName(type), descriptor);
+            return isOwner && caller != null && bean != ReceiverTracker.NO_VARIABLE
+                ? new ReceiverTracker(bean, onCall)
+                : null;
           }
         };
     try (InputStream bytes = type.getResourceAsStream(ClassUtils.getClassFileName(type))) {
@@ -161,5 +172,9 @@ final class SelfCalls {
 
   private static boolean isPrivate(Method method) {
     return Modifier.isPrivate(method.getModifiers());
+  }
+
+  private static boolean isStatic(Method method) {
+    return Modifier.isStatic(method.getModifiers());
   }
 }

@@ -75,6 +75,18 @@ class SelfCallsTest {
     }
   }
 
+  /** Kotlin compiles lambdas and default arguments like this. */
+  static class InAStaticMethod extends Bank {
+    @Override
+    void handle(long id) {
+      help(id, this);
+    }
+
+    static void help(long id, InAStaticMethod bank) {
+      bank.deposit(id);
+    }
+  }
+
   static class UnderAnotherLock extends Bank {
     @Override
     @WithLock("messages/#{#id}")
@@ -105,6 +117,7 @@ class SelfCallsTest {
         InALambda.class,
         ByReference.class,
         InAnAnonymousClass.class,
+        InAStaticMethod.class,
         UnderAnotherLock.class,
         FromItsParent.class
       })
@@ -128,6 +141,18 @@ class SelfCallsTest {
       (self == null ? this : self).deposit(id);
       (self != null ? self : this).deposit(id);
       List.of(id).forEach(self::deposit);
+      help(self, this, id);
+      List.of(self).forEach(it -> it.deposit(7));
+      replace(this, id);
+    }
+
+    static void help(ThroughItsProxy proxy, ThroughItsProxy target, long id) {
+      proxy.deposit(id);
+    }
+
+    static void replace(ThroughItsProxy bank, long id) {
+      bank = bank.self;
+      bank.deposit(id);
     }
 
     private ThroughItsProxy self() {
