@@ -36,8 +36,8 @@ class Async:
         self.run = self.runner.run
         self.raw = self.run(connect())
 
-    def claim(self, guard):
-        self.run(claim_async(self.raw, guard))
+    def claim(self, guard, **options):
+        self.run(claim_async(self.raw, guard, **options))
 
     def create_table(self):
         self.run(create_table_async(self.raw))

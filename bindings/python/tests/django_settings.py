@@ -35,7 +35,7 @@ class TestRunner(Project):
     def check(self, entry, *options):
         self.use_database({**entry, "ATOMIC_REQUESTS": True})
         self.append("shop/tests.py", Path("tests/django_shop.py").read_text())
-        output = self.run_module("django", "test", "--noinput", *options)
+        output = self.run_module("django", "test", "shop", "--noinput", *options)
         self.assertIn("Ran 7 tests", output)
 
     def check_postgres(self, *options):
