@@ -109,7 +109,8 @@ fn java_suite_on_other_versions() {
         "-Dtest=dev/leasehold/spring/*Test",
         "-Dsurefire.failIfNoSpecifiedTests=false",
     ]);
-    on_redis_and_postgres(&mut maven);
+    let mariadb = MariadbServer::start();
+    on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mariadb.url()));
 }
 
 /// The same random sequences as in Rust, against the same reference model.
