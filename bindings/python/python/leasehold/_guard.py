@@ -26,7 +26,7 @@ class Guard:
     __slots__ = ("__weakref__", "_canceller", "_native", "_released", "_writes")
 
     def __init__(self, native: _native.Guard, check_transaction: bool) -> None:
-        self._writes = watch() if check_transaction else None
+        self._writes = watch(self) if check_transaction else None
         if failure := native.deliver():
             checked(failure)
         self._native = native
@@ -170,7 +170,7 @@ class Guard:
         if self._writes and self._writes not in watching.get():
             # Another thread or task has acquired the lock.
             self._writes.is_open = False
-            self._writes = watch()
+            self._writes = watch(self)
 
     def __enter__(self) -> Self:
         self._enter()

@@ -39,8 +39,9 @@ class Use(NamedTuple):
 class Writes:
     """The transactions that one guard's work has used."""
 
-    __slots__ = ("earlier_error", "is_open", "uses")
+    __slots__ = ("__weakref__", "earlier_error", "guard", "is_open", "uses")
 
+    guard: ref[Any]
     is_open: bool
     uses: "WeakKeyDictionary[Any, Use] | None"
     earlier_error: BaseException | None
@@ -49,6 +50,10 @@ class Writes:
     def is_claimed(self, transaction: object) -> bool:
         use = self.uses.get(transaction) if self.uses and transaction else None
         return use is not None and use.is_claimed
+
+    def excludes_others(self) -> bool:
+        guard = self.guard()
+        return bool(guard and guard.held and guard._native.is_exclusive())
 
     def refusal(self) -> Invalid | None:
         """Mark the uncommitted transactions for rollback, and return the error if there are any."""
@@ -72,7 +77,7 @@ _has_django = _has_sqlalchemy = False
 _is_open = attrgetter("is_open")
 
 
-def watch() -> Writes | None:
+def watch(guard: object) -> Writes | None:
     """Begin to note the writes of this context. Without a framework there are none."""
     global _has_django, _has_sqlalchemy
     # Each module hooks its framework on import, which happens once however many threads ask.
@@ -88,6 +93,7 @@ def watch() -> Writes | None:
         return None
     writes = Writes()
     writes.is_open, writes.uses, writes.earlier_error = True, None, sys.exception()
+    writes.guard = ref(guard)
     outer = watching.get()
     if outer and (outer[-1].is_open or len(outer) > 1):
         watching.set((*filter(_is_open, outer[-_MAX_NESTING:]), writes))
@@ -134,10 +140,14 @@ def forget(transaction: object) -> None:
 
 
 def uncommitted() -> Invalid:
-    error = Invalid(
+    return refused(
         "the lock ended before its writes were committed, so they are rolled back: commit inside "
         "the lock, or call claim() before the first read"
     )
+
+
+def refused(message: str) -> Invalid:
+    error = Invalid(message)
     error.hint = "if the lock does not protect those rows, pass it check_transaction=False"
     error.add_note(f"hint: {error.hint}")
     return error

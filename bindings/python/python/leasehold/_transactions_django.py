@@ -4,7 +4,7 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from django.db.backends.utils import CursorWrapper
+from django.db.backends.utils import CursorWrapper  # type: ignore[import-untyped, unused-ignore]
 
 from ._transactions import Writes, is_locked_write, note
 

@@ -7,6 +7,7 @@ from weakref import WeakSet
 
 from sqlalchemy import engine, event, orm
 
+from ._reads_sqlalchemy import is_autocommit, listen
 from ._transactions import Writes, forget, is_locked_write, note, uncommitted
 
 # They fail at their commit, because the end of a lock cannot roll an async session back.
@@ -20,17 +21,10 @@ def _on_statement(connection: Any, cursor: object, sql: str, *_: object) -> None
 
 def _abort_connection(transaction: Any, _: Writes) -> bool:
     connection = transaction.connection
-    if not transaction.is_active or connection.invalidated or _is_autocommit(connection):
+    if not transaction.is_active or connection.invalidated or is_autocommit(connection):
         return False
     _aborted.add(transaction)
     return True
-
-
-def _is_autocommit(connection: Any) -> bool:
-    try:
-        return bool(connection.dialect.detect_autocommit_setting(connection.connection))
-    except (AttributeError, NotImplementedError):  # it is new in 2.0.43, and optional
-        return bool(connection._is_autocommit_isolation())
 
 
 def _on_commit(connection: Any) -> None:
@@ -91,3 +85,4 @@ if hasattr(orm, "ORMExecuteState"):  # version 1.4 or later
     event.listen(orm.Session, "after_attach", _on_session_use)
     event.listen(orm.Session, "before_commit", _on_session_commit)
     event.listen(orm.Session, "after_transaction_end", _on_session_end)
+    listen()
