@@ -9,6 +9,7 @@ use super::{
 use crate::{
     Client, ErrorKind, Lease,
     backend::{Backend, Event, memory::Memory},
+    driver::adoption_marker,
 };
 
 #[tokio::test(start_paused = true)]
@@ -144,4 +145,28 @@ async fn a_further_hand_over_that_is_cancelled_releases_the_lock() {
     cancelled.expect_err("it waits for the marker's release");
     adopter.driver().shared.pending.idle().await;
     assert!(adopter.inspect("job").await.expect("answered").is_free());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_hand_over_whose_marker_stays_fails_and_releases_the_lock() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let adopter = Client::new(shaky.clone()).expect("a runtime is there");
+    let guard = adopter.adopt(lease).await.expect("held");
+    shaky.break_off(adoption_marker::PREFIX);
+    let failed = guard.into_lease().await.expect_err("nobody could adopt it");
+    assert_eq!(failed.kind(), ErrorKind::Unavailable);
+    let next = client(&memory).lock("job").with_wait(SECOND);
+    let _next = next.acquire().await.expect("free before its TTL");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_hand_over_succeeds_although_its_marker_is_lost() {
+    let memory = Memory::new();
+    let lease = lease(&memory).await;
+    let guard = client(&memory).adopt(lease).await.expect("held");
+    let markers = memory.scan(adoption_marker::PREFIX, None).await;
+    memory.lose(markers.expect("answered").entries[0].name.as_str());
+    let lease = guard.into_lease().await.expect("handed over");
+    let _next = client(&memory).adopt(lease).await.expect("held");
 }

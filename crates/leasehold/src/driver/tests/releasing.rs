@@ -9,7 +9,7 @@ use super::{
     shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
-    Client, ErrorKind, Guard, Lease,
+    Client, ErrorKind, Guard, Lease, LockRequest,
     backend::{Backend, Event, Request, Wait, memory::Memory},
 };
 
@@ -211,4 +211,21 @@ async fn a_release_is_tried_for_as_long_as_an_unanswered_extension_may_last() {
     shaky.memory.unavailable(false);
     client.driver().shared.pending.idle().await;
     assert!(client.inspect("job").await.expect("answered").is_free());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_retried_for_as_long_as_its_crash_hold_lasts() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    let memory = Memory::new();
+    let (shaky, holder) = on_a_bad_line(&memory);
+    let mut request = LockRequest::new(["job"]);
+    (request.confirm_expiry, request.crash_hold) = (true, Some(10 * MINUTE));
+    let guard = holder.acquire(&request).await.expect("free");
+    shaky.break_off("job");
+    guard.release().await.expect_err("not sent");
+    sleep(5 * MINUTE).await;
+    let next = client(&memory).lock("job").with_wait(MINUTE);
+    assert!(next.try_acquire().await.expect("answered").is_none());
+    shaky.break_off("other names");
+    let _next = next.acquire().await.expect("free before the hold ends");
 }
