@@ -26,7 +26,10 @@ const THINKING: Duration = Duration::from_millis(8);
 pub async fn hold(client: &Client, fence: impl Fence, name: &str, ttl: Duration) {
     let lock = client.lock(name).with_ttl(ttl);
     let guard = lock.acquire().await.expect("a lock");
-    let mut claim = fence.claim(name, &guard).await.expect("a claim");
+    let mut claim = fence
+        .claim(name, guard.fencing_token())
+        .await
+        .expect("a claim");
     let count = number(&claim.read().await.expect("a read"));
     say(&format!("read {} {count}", guard.fencing_token()));
     for _ in io::stdin().lock().lines().map_while(Result::ok) {
@@ -52,7 +55,7 @@ pub async fn count(client: &Client, fence: impl Fence, name: &str, ttl: Duration
         let Ok(guard) = lock.acquire().await else {
             continue;
         };
-        if let Ok(mut claim) = fence.claim(name, &guard).await
+        if let Ok(mut claim) = fence.claim(name, guard.fencing_token()).await
             && let Ok(content) = claim.read().await
         {
             let next = number(&content) + 1;

@@ -128,8 +128,10 @@ impl Fence for Remote {
     type Claim = RemoteCell;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<RemoteCell> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         self.call("HEAD", resource, token, b"").await?;
+        pass.check()?;
         Ok(RemoteCell {
             service: self.clone(),
             resource: resource.into(),

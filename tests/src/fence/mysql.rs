@@ -42,9 +42,10 @@ impl Fence for Mysql {
     type Claim = Cell;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Cell> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         let mut connection = self.0.acquire().await.map_err(Error::store)?;
-        let tx = fence::claim(&mut *connection, resource, token).await?;
+        let tx = fence::claim(&mut *connection, resource, pass).await?;
         tx.commit().await.map_err(Error::store)?;
         Ok(Cell {
             pool: self.0.clone(),

@@ -43,9 +43,10 @@ impl Fence for Postgres {
     type Claim = Cell;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Cell> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         let mut client = self.0.lock().await;
-        let tx = postgres::claim(&mut client, resource, token).await?;
+        let tx = postgres::claim(&mut client, resource, pass).await?;
         tx.commit().await.map_err(Error::store)?;
         Ok(Cell {
             client: Arc::clone(&self.0),

@@ -51,13 +51,15 @@ impl Fence for Sqlite {
     type Claim = Cell;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Cell> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         let mut cell = Cell {
             db: self.connect()?,
             resource: resource.into(),
             token,
         };
-        cell.claimed()?.commit().map_err(Error::store)?;
+        let claimed = sqlite::claim(&mut cell.db, resource, pass)?;
+        claimed.commit().map_err(Error::store)?;
         Ok(cell)
     }
 }

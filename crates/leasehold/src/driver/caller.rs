@@ -2,7 +2,7 @@
 
 use std::{
     ops::Deref,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
 };
 
 use leasehold_core::{
@@ -23,6 +23,13 @@ use crate::error::{Error, ErrorKind, Result};
 pub(crate) struct Caller {
     pub(crate) driver: Arc<Driver>,
     state: Arc<LockState>,
+}
+
+/// Checks an owner's validity as its guard does, but keeps neither the lock nor the client.
+#[derive(Clone, Debug)]
+pub(crate) struct WeakCaller {
+    driver: Weak<Driver>,
+    state: Weak<LockState>,
 }
 
 impl Driver {
@@ -57,6 +64,26 @@ impl Driver {
         }
         Ok(state)
     }
+
+    fn apply(&self, state: &Arc<LockState>, event: Event) -> Result<()> {
+        if self.shared.is_forked() {
+            // A thread of the parent may have held the mutex.
+            return self.check_usable();
+        }
+        let outcome = self.shared.apply(state, event);
+        outcome.map_err(|refusal| self.explain_loss(refused(state, refusal)))
+    }
+
+    /// Adds the likely causes to the error of a lock that has disappeared while it was valid.
+    pub(super) fn explain_loss(&self, error: Error) -> Error {
+        if !matches!(error.loss(), Some(Loss::Missing | Loss::Taken)) {
+            return error;
+        }
+        let causes = causes_of_loss(self.shared.backend.capabilities().name);
+        error.with_hint(format!(
+            "look for {causes}, or for a force-release; leasehold doctor checks the store's settings"
+        ))
+    }
 }
 
 impl Caller {
@@ -72,23 +99,14 @@ impl Caller {
     }
 
     pub(crate) fn apply(&self, event: Event) -> Result<()> {
-        if self.driver.shared.is_forked() {
-            // A thread of the parent may have held the mutex.
-            return self.driver.check_usable();
-        }
-        let outcome = self.driver.shared.apply(&self.state, event);
-        outcome.map_err(|refusal| self.explain_loss(refused(&self.state, refusal)))
+        self.driver.apply(&self.state, event)
     }
 
-    /// Adds the likely causes to the error of a lock that has disappeared while it was valid.
-    pub(super) fn explain_loss(&self, error: Error) -> Error {
-        if !matches!(error.loss(), Some(Loss::Missing | Loss::Taken)) {
-            return error;
+    pub(crate) fn weak(&self) -> WeakCaller {
+        WeakCaller {
+            driver: Arc::downgrade(&self.driver),
+            state: Arc::downgrade(&self.state),
         }
-        let causes = causes_of_loss(self.driver.shared.backend.capabilities().name);
-        error.with_hint(format!(
-            "look for {causes}, or for a force-release; leasehold doctor checks the store's settings"
-        ))
     }
 
     /// Takes in a grant, unless the client is draining. That is checked last, so a drain that has
@@ -124,6 +142,22 @@ impl Caller {
     }
 }
 
+impl WeakCaller {
+    pub(crate) fn check(&self) -> Result<()> {
+        let (driver, state) =
+            Option::zip(self.driver.upgrade(), self.state.upgrade()).ok_or_else(released)?;
+        driver.apply(&state, Event::Check)
+    }
+}
+
+impl PartialEq for WeakCaller {
+    fn eq(&self, other: &Self) -> bool {
+        self.state.ptr_eq(&other.state)
+    }
+}
+
+impl Eq for WeakCaller {}
+
 impl Deref for Caller {
     type Target = LockState;
 
@@ -147,7 +181,7 @@ fn refused(state: &LockState, refusal: Refusal) -> Error {
             Error::new(ErrorKind::Lost, format!("lost: {CAPPED}")).with_loss(loss)
         }
         Refusal::Lost(loss) => return lost(name, loss),
-        Refusal::Released | Refusal::Forgotten => Error::new(ErrorKind::Lost, "already released"),
+        Refusal::Released | Refusal::Forgotten => released(),
         Refusal::Closed => Error::new(ErrorKind::Unavailable, super::SHUT_DOWN),
         Refusal::Busy => Error::new(ErrorKind::Busy, "another call is using the lease"),
         Refusal::InUse => Error::new(
@@ -157,6 +191,10 @@ fn refused(state: &LockState, refusal: Refusal) -> Error {
         .with_hint("use the existing guard, or call into_lease() on it again"),
     };
     error.with_lock_name(name.as_str())
+}
+
+fn released() -> Error {
+    Error::new(ErrorKind::Lost, "already released")
 }
 
 /// The error of a holder that may no longer claim its lock.

@@ -18,6 +18,8 @@ pub enum Error {
         /// The largest it has seen.
         seen: FencingToken,
     },
+    /// The claim's guard no longer holds its lock, although nobody else has claimed yet. Stop.
+    Lost(crate::Error),
     /// The fencing token is of a lock that does not guard this resource.
     #[non_exhaustive]
     OtherLock {
@@ -100,6 +102,7 @@ impl Error {
     pub fn hint(&self) -> Option<&str> {
         match self {
             Self::Stale { .. } => Some("stop: another holds the lock by now"),
+            Self::Lost(error) => error.hint().or(Some("stop, or acquire the lock again")),
             Self::OtherLock { .. } => Some(
                 "if the names differ on purpose, show guard.fencing_token() rather than the guard",
             ),
@@ -136,6 +139,7 @@ impl fmt::Debug for Error {
                 .field("reason", reason)
                 .field("hint", &hint)
                 .finish(),
+            Self::Lost(error) => f.debug_tuple("Lost").field(error).finish(),
             Self::Store(error) => f.debug_tuple("Store").field(error).finish(),
         }
     }
@@ -156,6 +160,7 @@ impl fmt::Display for Error {
                 f,
                 "the fencing token is of lock {lock:?}, the resource is {resource:?}"
             ),
+            Self::Lost(error) => write!(f, "{error}"),
             Self::Invalid { reason, .. } => f.write_str(reason),
             Self::Store(error) => write!(f, "the resource failed: {error}"),
         }

@@ -186,10 +186,13 @@ impl Fence for Folder {
     type Claim = Claimed;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Claimed> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         pass::in_normal_form(resource)?;
         let (path, resource) = (self.0.join(resource), resource.to_owned());
-        blocking(move || claim_as(&path, &resource, token).map(Claimed)).await
+        let file = blocking(move || claim_as(&path, &resource, token)).await?;
+        pass.check()?;
+        Ok(Claimed(file))
     }
 }
 

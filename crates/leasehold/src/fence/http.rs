@@ -78,7 +78,7 @@ pub fn read(headers: &HeaderMap) -> Option<Result<FencingToken>> {
 #[must_use]
 pub fn response<B: From<String>>(error: &Error) -> Response<B> {
     let status = match error {
-        Error::Stale { .. } => StatusCode::PRECONDITION_FAILED,
+        Error::Stale { .. } | Error::Lost(_) => StatusCode::PRECONDITION_FAILED,
         Error::OtherLock { .. } | Error::Invalid { .. } => StatusCode::BAD_REQUEST,
         Error::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
     };

@@ -88,8 +88,8 @@ pub trait Fence: Sync {
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`] when a larger one has been seen: stop, another holds the lock. The others
-    /// say why nothing could be found out.
+    /// [`Error::Stale`] when a larger one has been seen: stop, another holds the lock. Otherwise
+    /// [`Error::Lost`] if [`Pass::check`] fails. The others say why nothing could be found out.
     ///
     /// # Cancel safety
     ///

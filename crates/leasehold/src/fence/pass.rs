@@ -3,7 +3,7 @@ use std::time::Duration;
 use leasehold_core::{FencingToken, Name, Ttl};
 
 use super::{Error, Result};
-use crate::guard::Guard;
+use crate::{driver::caller::WeakCaller, guard::Guard};
 
 /// What a holder shows to a resource: a fencing token and, where they are known, the lock it is of
 /// and that lock's TTL.
@@ -11,13 +11,15 @@ use crate::guard::Guard;
 /// Made from a [`Guard`], it fits only the resource that has the lock's name. Fencing tokens of
 /// different locks say nothing about each other, and a resource checked with two locks' would
 /// accept both their holders. Where resource and lock are named differently on purpose, pass
-/// [`Guard::fencing_token`] alone.
+/// [`Guard::fencing_token`] alone. A guard's pass also fails a claim once that guard is lost or
+/// released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass {
     token: FencingToken,
     lock: Option<Name>,
     ttl: Option<Ttl>,
     idle_timeout: Option<Duration>,
+    guard: Option<WeakCaller>,
 }
 
 impl Pass {
@@ -32,6 +34,7 @@ impl Pass {
             lock: Some(lock),
             ttl: None,
             idle_timeout: None,
+            guard: None,
         }
     }
 
@@ -113,6 +116,17 @@ impl Pass {
             _ => Ok(self.token),
         }
     }
+
+    /// Checks the guard that this pass was made from, if any. A fence calls it after the resource
+    /// has accepted the token, because [`Error::Stale`] says more.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Lost`] if that guard no longer holds its lock.
+    pub fn check(&self) -> Result<()> {
+        let checked = self.guard.as_ref().map_or(Ok(()), WeakCaller::check);
+        checked.map_err(Error::Lost)
+    }
 }
 
 /// Whether `shown` raises the mark of `resource`, which is at `seen`; an error when it is lower.
@@ -162,26 +176,56 @@ impl From<FencingToken> for Pass {
             lock: None,
             ttl: None,
             idle_timeout: None,
+            guard: None,
         }
     }
 }
 
 impl From<&Guard> for Pass {
     fn from(guard: &Guard) -> Self {
-        Self::of_lock(guard.name().clone(), guard.fencing_token()).with_ttl(guard.ttl())
+        Self {
+            guard: Some(guard.caller.weak()),
+            ..Self::of_lock(guard.name().clone(), guard.fencing_token()).with_ttl(guard.ttl())
+        }
     }
 }
 
 #[cfg(feature = "blocking")]
 impl From<&crate::blocking::Guard> for Pass {
     fn from(guard: &crate::blocking::Guard) -> Self {
-        Self::of_lock(guard.name().clone(), guard.fencing_token()).with_ttl(guard.ttl())
+        Self::from(guard.as_async())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        Client,
+        backend::memory::Memory,
+        fence::{Fence, memory},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guard_s_pass_keeps_no_lock_and_fails_after_the_release() {
+        let (client, fence) = (
+            Client::new(Memory::new()).unwrap(),
+            memory::Memory::default(),
+        );
+        let guard = client.lock("a").acquire().await.unwrap();
+        let pass = Pass::from(&guard);
+        assert_eq!(pass.idle_timeout(), Some(Pass::IDLE_TIMEOUT));
+        fence.claim("a", pass.clone()).await.unwrap();
+        drop(guard);
+        assert!(matches!(pass.check(), Err(Error::Lost(_))));
+        let _next = client
+            .lock("a")
+            .with_wait(Duration::from_secs(1))
+            .acquire()
+            .await
+            .unwrap();
+        assert!(matches!(fence.claim("a", pass).await, Err(Error::Lost(_))));
+    }
 
     #[test]
     fn a_pass_of_another_lock_is_refused_with_both_names() {

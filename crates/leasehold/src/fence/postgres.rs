@@ -58,7 +58,8 @@ pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
 /// # Errors
 ///
 /// [`Error::Stale`] when a larger fencing token has been seen: the transaction is rolled back.
-/// [`Error::OtherLock`], [`Error::Invalid`] when there is no table `fences`, [`Error::Store`].
+/// [`Error::Lost`], [`Error::OtherLock`], [`Error::Invalid`] when there is no table `fences`,
+/// [`Error::Store`].
 ///
 /// # Cancel safety
 ///
@@ -79,6 +80,7 @@ pub async fn claim<'c>(
         match tokio::try_join!(biased; begun, raise(&transaction, resource, token)) {
             Ok(((), kept)) => {
                 sql::check_claim(resource, token, kept)?;
+                pass.check()?;
                 return Ok(Claimed { transaction, token });
             }
             Err(error) if error.code().is_some_and(|it| sql::begins_again(it.code())) => {}

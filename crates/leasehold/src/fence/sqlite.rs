@@ -46,14 +46,16 @@ pub fn prepare(connection: &Connection) -> Result<()> {
 ///
 /// # Errors
 ///
-/// [`Error::Stale`] when a larger fencing token has been seen; [`Error::OtherLock`];
-/// [`Error::Invalid`] when there is no table `fences`; [`Error::Store`]. Nothing is left open.
+/// [`Error::Stale`] when a larger fencing token has been seen; [`Error::Lost`];
+/// [`Error::OtherLock`]; [`Error::Invalid`] when there is no table `fences`; [`Error::Store`].
+/// Nothing is left open.
 pub fn claim<'c>(
     connection: &'c mut Connection,
     resource: &str,
     pass: impl Into<Pass>,
 ) -> Result<Claimed<'c>> {
-    let token = pass.into().for_resource(resource)?;
+    let pass = pass.into();
+    let token = pass.for_resource(resource)?;
     let number = token.get().cast_signed(); // at most 2^53
     let transaction = connection
         .transaction_with_behavior(Immediate)
@@ -68,6 +70,7 @@ pub fn claim<'c>(
         }
     };
     check_claim(resource, token, kept)?;
+    pass.check()?;
     Ok(Claimed { transaction, token })
 }
 

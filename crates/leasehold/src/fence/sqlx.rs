@@ -73,8 +73,8 @@ where
 /// # Errors
 ///
 /// [`Error::Stale`] when a larger fencing token has been seen: the transaction is rolled back.
-/// [`Error::OtherLock`], [`Error::Invalid`] when there is no table `fences` or `connection` is in a
-/// transaction, [`Error::Store`].
+/// [`Error::Lost`], [`Error::OtherLock`], [`Error::Invalid`] when there is no table `fences` or
+/// `connection` is in a transaction, [`Error::Store`].
 ///
 /// # Cancel safety
 ///
@@ -112,7 +112,7 @@ where
                 continue;
             }
             Err(error) => Err(failed::<C::Database>(error)),
-            Ok(kept) => sql::check_claim(resource, token, kept),
+            Ok(kept) => sql::check_claim(resource, token, kept).and_then(|()| pass.check()),
         };
         return match outcome {
             Ok(()) => Ok(claimed),

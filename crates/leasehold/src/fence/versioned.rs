@@ -85,9 +85,11 @@ impl<S: Versioned> Fence for S {
     type Claim = Claimed<S>;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Claimed<S>> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         pass::in_normal_form(resource)?;
         let (claimed, _) = raise(self, resource, token).await?;
+        pass.check()?;
         Ok(claimed)
     }
 }

@@ -45,6 +45,11 @@ macro_rules! kinds {
             fn the_fencing_token_of_another_lock_is_refused() {
                 scenario::other_lock(&fixture::$kind());
             }
+
+            #[test]
+            fn a_lost_guard_s_claim_fails_as_lost_and_after_its_successor_s_as_stale() {
+                scenario::lost_guard(&fixture::$kind());
+            }
         })+
     };
 }

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    FencingToken, Name,
+    Client, FencingToken, Name,
+    backend::memory::Memory,
     fence::{Claim, Error, Fence, Pass, kit},
 };
 use leasehold_tests::{
@@ -68,6 +69,24 @@ pub(crate) fn other_lock(fixture: &Fixture) {
         text.contains("invoices/41") && text.contains("invoices/42"),
         "{text}"
     );
+}
+
+pub(crate) fn lost_guard(fixture: &Fixture) {
+    run(async {
+        let memory = Memory::new();
+        let lock = Client::new(memory.clone()).unwrap().lock("lost");
+        let lock = lock.with_ttl(Duration::from_secs(600));
+        let lost = lock.acquire().await.unwrap();
+        memory.advance(2 * lost.ttl().get());
+        with_fence!(&fixture.place, fence => {
+            let first = fence.claim("lost", &lost).await.map(drop);
+            assert!(matches!(first, Err(Error::Lost(_))), "{first:?}");
+            let successor = lock.acquire().await.unwrap();
+            fence.claim("lost", &successor).await.map(drop).unwrap();
+            let second = fence.claim("lost", &lost).await.map(drop);
+            assert!(matches!(second, Err(Error::Stale { .. })), "{second:?}");
+        });
+    });
 }
 
 /// Sixteen at once, each with a fencing token of its own, append it for as long as they are let.

@@ -17,10 +17,10 @@ use super::fixture::{Fixture, mariadb, postgres, run, token};
 /// Far more than any of this takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A holder of the lock `a`, whose TTL is one second.
+/// A holder of the lock `a`.
 async fn holder() -> Guard {
     let client = Client::connect("memory:").await.unwrap();
-    let lock = client.lock("a").with_ttl(Duration::from_secs(1));
+    let lock = client.lock("a").with_ttl(10 * PATIENCE);
     lock.acquire().await.unwrap()
 }
 
@@ -119,9 +119,10 @@ macro_rules! tests {
                 run(async {
                     let mut database = connect(&url).await;
                     fence::prepare(&mut database).await.unwrap();
-                    let guard = holder().await;
-                    let claimed = fence::claim(&mut database, "a", &guard).await.unwrap();
-                    sleep(2 * guard.ttl().get()).await;
+                    let ttl = Ttl::from_millis(1000).unwrap();
+                    let pass = Pass::from(token(34)).with_ttl(ttl);
+                    let claimed = fence::claim(&mut database, "a", pass).await.unwrap();
+                    sleep(2 * ttl.get()).await;
                     claimed.commit().await.unwrap();
                 });
             }

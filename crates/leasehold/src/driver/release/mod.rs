@@ -55,9 +55,9 @@ pub(crate) async fn release_after(
     ready.await;
     let answer = send(&call, guard.driver.shared.settings.call_timeout).await;
     if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
-        return Err(guard.explain_loss(lost(&guard.name, loss)));
+        return Err(guard.driver.explain_loss(lost(&guard.name, loss)));
     }
-    outcome(&guard.driver.shared, guard, answer).map_err(|error| guard.explain_loss(error))
+    outcome(&guard.driver.shared, guard, answer).map_err(|error| guard.driver.explain_loss(error))
 }
 
 /// Waits for a release that goes on in the background, and returns whether the store has answered.

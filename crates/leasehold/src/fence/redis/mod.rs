@@ -66,7 +66,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Fence for Redis<C> {
     type Claim = Claimed<C>;
 
     async fn claim(&self, resource: &str, pass: impl Into<Pass> + Send) -> Result<Claimed<C>> {
-        let token = pass.into().for_resource(resource)?;
+        let pass = pass.into();
+        let token = pass.for_resource(resource)?;
         if resource.contains(['{', '}']) {
             let hint = "name the resource by what is between the braces: its keys share a slot";
             return Err(Error::invalid(format!("{resource:?} has braces"), hint));
@@ -87,6 +88,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Fence for Redis<C> {
             reply = claimed.admit(&no_commands).await?;
         }
         let _: Vec<Value> = claimed.replies(reply)?;
+        pass.check()?;
         Ok(claimed)
     }
 }
