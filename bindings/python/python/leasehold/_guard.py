@@ -26,7 +26,7 @@ class Guard:
     __slots__ = ("__weakref__", "_canceller", "_native", "_released", "_writes")
 
     def __init__(self, native: _native.Guard, check_transaction: bool) -> None:
-        self._writes = watch(self) if check_transaction else None
+        self._writes = watch(native) if check_transaction else None
         if failure := native.deliver():
             checked(failure)
         self._native = native
@@ -144,14 +144,14 @@ class Guard:
     def _hand_over(self) -> _native.Call:
         call = checked(self._native.hand_over())
         self._released = True
-        if self._writes:
-            self._writes.is_open = False
+        if writes := self._writes:
+            writes.is_open, writes.guard = False, None
         return call
 
     def _release(self, *, succeeded: bool, error: BaseException | None = None) -> _native.Call:
         self._released = True
-        if self._writes:
-            self._writes.is_open, self._writes.earlier_error = False, None
+        if writes := self._writes:
+            writes.is_open, writes.guard, writes.earlier_error = False, None, None
         return self._native.release(succeeded, isinstance(error, KeyboardInterrupt))
 
     def _check_transactions(self, error: BaseException | None) -> Invalid | None:
@@ -169,8 +169,8 @@ class Guard:
         checked(self._native.check())
         if self._writes and self._writes not in watching.get():
             # Another thread or task has acquired the lock.
-            self._writes.is_open = False
-            self._writes = watch(self)
+            self._writes.is_open, self._writes.guard = False, None
+            self._writes = watch(self._native)
 
     def __enter__(self) -> Self:
         self._enter()

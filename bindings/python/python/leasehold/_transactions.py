@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, ref
 
+from . import _native
 from ._errors import Invalid
 
 _CHANGES = r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s"
@@ -41,7 +42,7 @@ class Writes:
 
     __slots__ = ("__weakref__", "earlier_error", "guard", "is_open", "uses")
 
-    guard: ref[Any]
+    guard: _native.Guard | None
     is_open: bool
     uses: "WeakKeyDictionary[Any, Use] | None"
     earlier_error: BaseException | None
@@ -52,8 +53,8 @@ class Writes:
         return use is not None and use.is_claimed
 
     def excludes_others(self) -> bool:
-        guard = self.guard()
-        return bool(guard and guard.held and guard._native.is_exclusive())
+        guard = self.guard
+        return guard is not None and guard.remaining() > 0 and guard.is_exclusive()
 
     def refusal(self) -> Invalid | None:
         """Mark the uncommitted transactions for rollback, and return the error if there are any."""
@@ -77,7 +78,7 @@ _has_django = _has_sqlalchemy = False
 _is_open = attrgetter("is_open")
 
 
-def watch(guard: object) -> Writes | None:
+def watch(guard: _native.Guard) -> Writes | None:
     """Begin to note the writes of this context. Without a framework there are none."""
     global _has_django, _has_sqlalchemy
     # Each module hooks its framework on import, which happens once however many threads ask.
@@ -93,7 +94,7 @@ def watch(guard: object) -> Writes | None:
         return None
     writes = Writes()
     writes.is_open, writes.uses, writes.earlier_error = True, None, sys.exception()
-    writes.guard = ref(guard)
+    writes.guard = guard
     outer = watching.get()
     if outer and (outer[-1].is_open or len(outer) > 1):
         watching.set((*filter(_is_open, outer[-_MAX_NESTING:]), writes))
