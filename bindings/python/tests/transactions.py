@@ -19,7 +19,7 @@ from django.conf import settings
 from django.db import connections, models, transaction
 from django.test import TestCase
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, registry
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, deferred, mapped_column, registry
 
 import leasehold.redis
 from leasehold import Guard, Invalid
@@ -49,6 +49,8 @@ class Account(Base):
     __tablename__ = "accounts"
     id: Mapped[int] = mapped_column(primary_key=True)
     balance: Mapped[int]
+    # A query of an object with an unloaded attribute reports a refresh, but reloads no column.
+    lazy = deferred(sa.select(sa.literal(1)).scalar_subquery())
 
 
 DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
@@ -382,6 +384,7 @@ class EarlierReads(Bank):
         reads: list[Callable[[], Any]] = [
             lambda: self.session.get(Account, 7),
             lambda: self.session.scalar(sa.select(Account)),
+            lambda: (it := self.session.get(Account, 7), self.session.refresh(it, ["lazy"]))[0],
             lambda: self.session.scalar(sa.select(Account).with_for_update()),
         ]
         for number, read in enumerate(reads):
@@ -432,6 +435,19 @@ class EarlierReads(Bank):
             self.session.get(Account, 8)
             self.session.commit()
         self.assertEqual(self.balance(), 111)
+
+    def test_an_object_from_under_an_enclosing_lock_passes(self) -> None:
+        with self.locks.lock("account"):
+            self.session.refresh(self.account)
+            self.locks.locked("ledger")(self.deposit)()
+        self.assertEqual(self.balance(), 1)
+
+    def test_postgres_protects_a_transaction_at_repeatable_read(self) -> None:
+        strict = self.engine.execution_options(isolation_level="REPEATABLE READ")
+        with Session(strict) as self.session:
+            self.account = self.session.get_one(Account, 7)
+            self.locks.locked("a")(self.deposit)()
+        self.assertEqual(self.balance(), 1)
 
     def test_an_update_that_the_database_computes_passes(self) -> None:
         with self.locks.lock("a"):
@@ -496,6 +512,27 @@ class SnapshotsOnMysql(Bank):
             session.get_one(Account, 7).balance += 1
             session.commit()
         self.assertEqual(self.balance(), 6)
+
+    def test_a_row_that_the_transaction_has_inserted_or_locked_passes(self) -> None:
+        with Session(self.default) as session:
+            session.scalar(sa.select(Account.id))
+            with self.locks.lock("a"):
+                session.add(new := Account(id=8, balance=0))
+                session.flush()
+                for account in (new, session.get_one(Account, 7, with_for_update=True)):
+                    session.refresh(account, None if account is new else ["lazy"])
+                    account.balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_claimed_transaction_passes(self) -> None:
+        with Session(self.default) as session:
+            session.connection()
+            with self.locks.lock("a") as guard:
+                claim(session, guard)
+                session.get_one(Account, 7).balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 1)
 
 
 class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):

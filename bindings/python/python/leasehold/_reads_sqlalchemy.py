@@ -5,14 +5,13 @@ level answers from the snapshot of a transaction's first read.
 """
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from sqlalchemy import engine, event, inspect, orm, sql
 
-from ._errors import Invalid
 from ._transactions import Writes, refused, watching
 
 
@@ -22,9 +21,13 @@ class _Source(Enum):
     SESSION = auto()
     QUERY = auto()
     LOCKED_ROW = auto()
+    """The transaction has read it `FOR UPDATE`, or has inserted it."""
 
 
-_sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Source]] = WeakKeyDictionary()
+# The source of each attribute. The key None stands for those without an entry.
+_Sources = dict[str | None, _Source]
+
+_sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Sources]] = WeakKeyDictionary()
 
 # For each connection, the locks around the beginning of its transaction.
 _begun_under: WeakKeyDictionary[Any, tuple[Writes, ...]] = WeakKeyDictionary()
@@ -36,13 +39,15 @@ def listen() -> None:
     identity_map.get = _reporting(identity_map.get)
     event.listen(orm.Mapper, "load", _on_load, raw=True)
     event.listen(orm.Mapper, "refresh", _on_load, raw=True)
+    event.listen(orm.Mapper, "after_insert", _on_insert, raw=True)
     event.listen(orm.Mapper, "before_update", _on_update, raw=True)
     event.listen(engine.Engine, "begin", _on_begin)
 
 
-def _sources_of(writes: Writes) -> WeakKeyDictionary[Any, _Source]:
-    sources = _sources.get(writes)
-    return _sources.setdefault(writes, WeakKeyDictionary()) if sources is None else sources
+def _sources_of(writes: Writes, state: Any) -> _Sources:
+    if writes not in _sources:
+        _sources.setdefault(writes, WeakKeyDictionary())
+    return _sources[writes].setdefault(state, {})
 
 
 def _reporting(get: Callable[..., Any]) -> Callable[..., Any]:
@@ -53,17 +58,29 @@ def _reporting(get: Callable[..., Any]) -> Callable[..., Any]:
             for writes in watching.get():
                 # No query has loaded an object that the session inserted itself.
                 if writes.is_open and (state := inspect(found)).runid and not state.modified:
-                    _sources_of(writes).setdefault(state, _Source.SESSION)
+                    _sources_of(writes, state).setdefault(None, _Source.SESSION)
         return found
 
     return wrapper
 
 
-def _on_load(state: Any, context: Any, *_: object) -> None:
+def _on_load(state: Any, context: Any, keys: Iterable[str] | None = None) -> None:
+    for writes in watching.get():
+        if (
+            writes.is_open
+            and (sources := _sources_of(writes, state)).get(None) is not _Source.LOCKED_ROW
+        ):
+            locks_row = getattr(getattr(context, "query", None), "_for_update_arg", None)
+            source = _Source.QUERY if locks_row is None else _Source.LOCKED_ROW
+            if keys is None:
+                sources.clear()
+            sources.update(dict.fromkeys([None] if keys is None else keys, source))
+
+
+def _on_insert(mapper: Any, connection: Any, state: Any) -> None:
     for writes in watching.get():
         if writes.is_open:
-            locks_row = getattr(getattr(context, "query", None), "_for_update_arg", None)
-            _sources_of(writes)[state] = _Source.QUERY if locks_row is None else _Source.LOCKED_ROW
+            _sources_of(writes, state)[None] = _Source.LOCKED_ROW
 
 
 def _on_begin(connection: Any) -> None:
@@ -71,48 +88,60 @@ def _on_begin(connection: Any) -> None:
 
 
 def _on_update(mapper: Any, connection: Any, state: Any) -> None:
-    for writes in watching.get():
-        source = _sources[writes].get(state) if writes.is_open and writes in _sources else None
-        error = source and _outdated(source, writes, connection, mapper.class_.__name__)
-        if error and _is_unprotected(state) and writes.excludes_others():
-            raise error
+    readers = [
+        it for it in watching.get() if state in _sources.get(it, ()) and it.excludes_others()
+    ]
+    # A test binds its session to a connection, and shares it with the code under test.
+    if (
+        not readers
+        or mapper.version_id_col is not None
+        or isinstance(state.session.bind, engine.Connection)
+    ):
+        return
+    for key in _replaced(state):
+        # Of nested locks, any may be the one that protects the row.
+        problems = [_problem(it, state, key, connection) for it in readers]
+        if all(problems):
+            raise refused(f"this {mapper.class_.__name__} {problems[0]}")
 
 
-def _outdated(source: _Source, writes: Writes, connection: Any, name: str) -> Invalid | None:
-    if source is _Source.SESSION:
-        return refused(
-            f"the session loaded this {name} before the lock, so updating it can undo another "
-            "holder's work: call claim() or session.refresh() first in the lock"
+def _replaced(state: Any) -> Iterable[str]:
+    """The columns whose loaded values an update replaces with ones that Python has computed."""
+    for column in state.mapper.column_attrs:
+        added, _, deleted = state.attrs[column.key].history
+        if deleted and not any(isinstance(it, sql.ClauseElement) for it in added):
+            yield column.key
+
+
+def _problem(writes: Writes, state: Any, key: str, connection: Any) -> str | None:
+    sources = _sources[writes][state]
+    source = sources.get(key) or sources.get(None)
+    if source is _Source.SESSION and not _refuses_lost_updates(connection):
+        return (
+            "was loaded before the lock, so updating it can undo another holder's work: call "
+            "claim() or session.refresh() first in the lock"
         )
     if source is _Source.QUERY and _has_older_snapshot(connection, writes):
-        return refused(
-            f"this {name} was read from a snapshot that is older than the lock: create the engine "
-            'with isolation_level="READ COMMITTED", or commit before you take the lock'
+        return (
+            "was read from a snapshot that is older than the lock: create the engine with "
+            'isolation_level="READ COMMITTED", or commit before you take the lock'
         )
     return None
 
 
+def _refuses_lost_updates(connection: Any) -> bool:
+    strict = ("REPEATABLE READ", "SERIALIZABLE")
+    return connection.dialect.name == "postgresql" and connection.get_isolation_level() in strict
+
+
 def _has_older_snapshot(connection: Any, writes: Writes) -> bool:
-    """PostgreSQL itself refuses an update from an outdated snapshot."""
-    if connection.dialect.name not in ("mysql", "mariadb"):
-        return False
     return (
-        writes not in _begun_under.get(connection, ())
+        connection.dialect.name in ("mysql", "mariadb")
+        and writes not in _begun_under.get(connection, ())
+        and not writes.is_claimed(connection.get_transaction())
         and not is_autocommit(connection)
         and connection.default_isolation_level == "REPEATABLE READ"
         and connection.get_isolation_level() == "REPEATABLE READ"  # a query, so it comes last
-    )
-
-
-def _is_unprotected(state: Any) -> bool:
-    """Whether its update replaces a value that was read, and nothing compares that with the row."""
-    # A test binds its session to a connection, and shares it with the code under test.
-    if state.mapper.version_id_col is not None or isinstance(state.session.bind, engine.Connection):
-        return False
-    changes = (state.attrs[it.key].history for it in state.mapper.column_attrs)
-    return any(
-        it.deleted and not isinstance(next(iter(it.added), None), sql.ClauseElement)
-        for it in changes
     )
 
 
