@@ -1,7 +1,7 @@
 //! What is stored and the page that describes it change together.
 //!
-//! `docs/wire-protocol.md` carries a hash of every file that decides what is stored: scripts, key
-//! layout, schema. Comments do not count. The hash is only there to be noticed: it says nothing
+//! `backend/wire-protocol.md` carries a hash of every file that decides what is stored: scripts,
+//! key layout, schema. Comments do not count. The hash is only there to be noticed: it says nothing
 //! about who changed what.
 
 use std::fs;
@@ -14,7 +14,7 @@ use crate::{
     workspace::root,
 };
 
-const PAGE: &str = "docs/wire-protocol.md";
+const PAGE: &str = "crates/leasehold/src/backend/wire-protocol.md";
 const MARK: &str = "<!-- wire: ";
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {

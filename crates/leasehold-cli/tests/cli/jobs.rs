@@ -213,7 +213,7 @@ fn long_names_have_records_of_their_own_and_similar_locks_stay_listed() {
 
 #[test]
 fn the_documented_stored_form_is_read() {
-    let page = include_str!("../../../../docs/wire-protocol.md");
+    let page = include_str!("../../../leasehold/src/backend/wire-protocol.md");
     let label = page.lines().find(|it| it.starts_with("job1,")).unwrap();
     let store = &Store::new();
     ask(
