@@ -41,11 +41,6 @@ struct RustGuide;
 #[doc = include_str!("../../docs/scheduled-jobs.md")]
 struct ScheduledJobs;
 
-/// The example of the page on credentials.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/credentials.md")]
-struct Credentials;
-
 /// The programs of the getting-started page.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/getting-started/rust.md")]

@@ -20,7 +20,7 @@
 //! | `bindings pack CLI` | packs what was built, with that CLI binary, and tests installation |
 //! | `java [install\|lint]` | builds the Java package in place, installs it for Maven, or checks it |
 //! | `dist [cli] [python] [node] [java]` | the packages of this machine, in `target/packages` |
-//! | `dist --target TARGET [--test]` | the same for a given platform: see `docs/platforms.md` |
+//! | `dist --target TARGET [--test]` | the same for a given platform: see `RELEASING.md` |
 //! | `release` | assembles a release in `target/assets`, from `target/packages` |
 //! | `release --check\|--upload TAG` | checks the settings, or also drafts a GitHub release with those files |
 //! | `notices` | rewrites `THIRD-PARTY-NOTICES.txt` |

@@ -133,9 +133,10 @@ test('the first program of the manual prints its token or the holder', async (t)
 })
 
 test('the examples for Prometheus and OpenTelemetry record each event', async () => {
-  const [prometheus, telemetry] = samples('../../docs/service.md').slice(-2)
-  const use = (sample) => `import { connect } from 'leasehold'
-    ${sample}
+  const [prometheus, telemetry] = ['prometheus', 'otel'].map((name) =>
+    readFileSync(`../../examples/metrics/${name}.mjs`, 'utf8'),
+  )
+  const use = (sample) => `${sample.replace('redis://127.0.0.1:6379', redis)}
     await locks.lock('invoices/42').run(Date)
     await locks.close()\n`
   const exported = await runModule(`import { register } from 'prom-client'

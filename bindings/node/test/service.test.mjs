@@ -1,4 +1,4 @@
-// Runs the samples of docs/service.md as one server. Those for metrics are in consumers.test.mjs.
+// Runs the samples of docs/service.md as one server.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'

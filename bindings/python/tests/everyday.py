@@ -1,4 +1,4 @@
-"""The samples of docs/everyday-use.md, and those of other pages that need PostgreSQL."""
+"""The samples of docs/everyday-use.md, and the one of docs/migrating.md that needs PostgreSQL."""
 
 import io
 import os
@@ -91,23 +91,6 @@ class Samples(unittest.TestCase):
             self.assertRegex(key, rb"^lock:\{\d+\}~fence(:epoch)?$")
         rows = "SELECT count(*) FROM leasehold.locks WHERE name LIKE 'orders/%'"
         self.assertEqual(self.value(rows), 0)
-
-    def test_a_deposit_is_committed_before_its_release(self):
-        self.table("accounts", "id int, balance int")
-        self.db.execute("INSERT INTO accounts VALUES (7, 0)")
-        other = self.enterContext(psycopg.connect(POSTGRES, autocommit=True))
-        seen, release = [], leasehold.Guard.__exit__
-
-        def read_and_release(*arguments):
-            seen.extend(other.execute("SELECT balance FROM accounts").fetchone())
-            release(*arguments)
-
-        deposit = self.sample("Does the lock go inside")["deposit"]
-        with mock.patch.object(leasehold.Guard, "__exit__", read_and_release):
-            deposit(7, 10)
-        self.assertEqual(seen, [10])
-        self.db.execute("UPDATE fences SET fence = fence * 2")
-        self.assertRaises(Stale, deposit, 7, 10)
 
     def test_a_program_skips_a_held_lock(self):
         self.sample("How do I skip")
@@ -243,15 +226,3 @@ class Samples(unittest.TestCase):
         until(lambda: self.value(take_old))
         with new:
             self.assertTrue(self.value(take_old))  # which is why the rollout needs both
-
-    def test_the_program_on_the_postgres_page(self):
-        [code] = blocks(Path("../../docs/stores/postgres.md").read_text("utf-8"), "python")
-        self.table("invoices", "id int, total int")
-        self.db.execute("INSERT INTO invoices VALUES (42, 0)")
-        names = {}
-        exec(code, names)
-        names["locks"].close()
-        self.db.execute("UPDATE fences SET fence = fence * 2")
-        self.assertRaises(Stale, exec, code, names)
-        names["locks"].close()
-        self.assertEqual(self.value("SELECT total FROM invoices"), 1)

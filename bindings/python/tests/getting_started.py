@@ -91,8 +91,9 @@ class GettingStarted(unittest.TestCase):
         return subprocess.check_output(command, cwd=self.folder, env=self.environment, text=True)
 
     def save(self, title):
-        """Saves a section's program, and returns its command."""
-        (self.folder / quoted(title, "Save this as")).write_text(blocks(title)[-1])
+        """Saves the program that a section shows, if any, and returns its command."""
+        if name := quoted(title, "Save this as"):
+            (self.folder / name).write_text(blocks(title)[-1])
         return quoted(title, "You will start it with")
 
     def stores(self):

@@ -1,12 +1,14 @@
 """Green threads and metrics libraries. Needs `examples/requirements.txt`, so it is deep."""
 
+from pathlib import Path
+
 from opentelemetry import metrics
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from prometheus_client import REGISTRY
 
 import leasehold
-from support import Case, samples
+from support import REDIS, Case
 
 
 class GreenThreads(Case):
@@ -54,21 +56,21 @@ class GreenThreads(Case):
 
 
 class Metrics(Case):
-    def run_sample(self, library):
-        (sample,) = (it for it in samples("../../docs/service.md") if f"from {library}" in it)
-        exec(sample, names := {"leasehold": leasehold})
+    def run_sample(self, name: str) -> None:
+        sample = Path("../../examples/metrics", name).read_text("utf-8")
+        exec(sample.replace("redis://127.0.0.1:6379", REDIS), names := {})
         with names["locks"] as locks, locks.lock("invoices/42"):
             pass
 
     def test_prometheus(self):
-        self.run_sample("prometheus_client")
+        self.run_sample("prometheus.py")
         for kind in ("acquired", "released"):
             labels = {"kind": kind, "group": "invoices", "reason": ""}
             self.assertEqual(REGISTRY.get_sample_value("lock_seconds_count", labels), 1)
 
     def test_opentelemetry(self):
         metrics.set_meter_provider(MeterProvider([reader := InMemoryMetricReader()]))
-        self.run_sample("opentelemetry")
+        self.run_sample("otel.py")
         (metric,) = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
         points = [(it.attributes["kind"], it.count) for it in metric.data.data_points]
         self.assertCountEqual(points, [("acquired", 1), ("released", 1)])

@@ -1,7 +1,8 @@
-"""Writes the files of docs/recipes-python.md into a folder, and runs programs there."""
+"""Writes examples/python and the files of docs/recipes-python.md into a folder, and runs them."""
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -56,6 +57,7 @@ class Project(Case):
     def setUp(self):
         super().setUp()
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shutil.copytree("../../examples/python", self.folder, dirs_exist_ok=True)
         page = Path("../../docs/recipes-python.md").read_text()
         samples = re.findall(r"```(?:python|ini)\n(# (\S+)\n.*?)```", page, re.S)
         self.assertEqual(len(samples), page.count("```") // 2)

@@ -1,4 +1,4 @@
-"""Runs the files of docs/recipes-python.md under their real servers."""
+"""Runs examples/python and the files of docs/recipes-python.md under their real servers."""
 
 import os
 import runpy
@@ -302,9 +302,9 @@ class Recipes(Project):
 
     def test_the_guides_pass_strict_mypy(self):
         self.append("guide.py", GUIDE_NAMES)
-        for number, sample in enumerate(
-            samples("../../docs/python.md", "../../docs/lock-types.md", "../../docs/service.md")
-        ):
+        guides = samples(*(f"../../docs/{it}.md" for it in ("python", "lock-types", "service")))
+        hooks = [it.read_text() for it in Path("../../examples/metrics").glob("*.py")]
+        for number, sample in enumerate(guides + hooks):
             self.append(
                 "guide.py", f"async def sample_{number}() -> None:\n{indent(sample, '    ')}"
             )

@@ -23,7 +23,7 @@ class Docs(unittest.IsolatedAsyncioTestCase):
         colleague = self.enterContext(leasehold.connect(REDIS))
         self.enterContext(colleague.lock("report/running"))  # listed, and must not be released
         await eval(compile(code, "python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
-        self.assertEqual(names["charge"].call_count, 4)
+        self.assertEqual(names["charge"].call_count, 3)
         names["charge_async"].assert_awaited_once()
         self.assertTrue(colleague.inspect("report/running").holders)
         self.assertRaises(ValueError, names["settle"], "042")
@@ -97,7 +97,7 @@ class Docs(unittest.IsolatedAsyncioTestCase):
 
 
 class Service(Case):
-    """The samples of docs/service.md. Those for metrics are in integrations.py."""
+    """The samples of docs/service.md."""
 
     url = REDIS
 

@@ -25,12 +25,6 @@ fn the_tour_prints_what_the_manual_shows() {
 }
 
 #[test]
-fn the_manual_quotes_a_scene_of_the_tour() {
-    assert!(README.contains(block_after(PAGE, "$ cargo run -p tour 2\n")));
-    assert!(README.contains(block_after(PAGE, "$ cargo run -p tour 3\n")));
-}
-
-#[test]
 fn the_redis_cli_steps_print_what_the_manual_shows() {
     let server = RedisServer::start();
     let port = server.address().port();

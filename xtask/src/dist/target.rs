@@ -177,10 +177,7 @@ mod tests {
     #[test]
     fn the_docs_name_every_target_and_releases_have_all_but_mingw() {
         let read = |path| std::fs::read_to_string(crate::workspace::root().join(path)).unwrap();
-        let (docs, release) = (
-            read("docs/platforms.md"),
-            read(".github/workflows/release.yml"),
-        );
+        let (docs, release) = (read("RELEASING.md"), read(".github/workflows/release.yml"));
         for (triple, system) in TRIPLES {
             assert!(docs.contains(triple), "{triple}");
             assert_eq!(

@@ -60,6 +60,7 @@ const PACKAGES: &[&str] = &[
     "bindings/",
     "crates/leasehold-cli/src/",
     "docs/",
+    "examples/",
     "README.md",
 ];
 

@@ -1,4 +1,4 @@
-// The ORM samples of docs/recipes-node.md, and the models that `leasehold fence` prints.
+// The ORM samples of the recipes, and the models that `leasehold fence` prints.
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'

@@ -1,4 +1,4 @@
-// Writes the files of docs/recipes-node.md into a folder, and runs tools there.
+// Writes examples/node and the sample of docs/recipes-node.md into a folder, and runs tools there.
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
@@ -38,7 +38,8 @@ export async function project(t, names, manifest = {}) {
   fs.writeFileSync(`${cwd}/package.json`, JSON.stringify(manifest))
   for (const name of ['accounts.ts', ...names]) {
     fs.mkdirSync(dirname(`${cwd}/${name}`), { recursive: true })
-    fs.writeFileSync(`${cwd}/${name}`, samples[name])
+    const text = samples[name] ?? fs.readFileSync(`../../examples/node/${name}`)
+    fs.writeFileSync(`${cwd}/${name}`, text)
   }
   return cwd
 }

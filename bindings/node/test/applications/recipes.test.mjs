@@ -1,4 +1,4 @@
-// Builds the files of docs/recipes-node.md, and runs them under their real frameworks.
+// Builds the files of examples/node, and runs them under their real frameworks.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'

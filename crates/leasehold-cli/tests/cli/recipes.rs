@@ -311,7 +311,8 @@ fn every_documented_run_command_is_accepted() {
         entries.map(|entry| entry.unwrap().path())
     };
     let readmes = entries("crates").map(|it| it.join("README.md"));
-    let pages = entries("docs").chain(entries("docs/stores")).chain(readmes);
+    let folders = ["docs", "docs/stores", "examples/kubernetes"];
+    let pages = folders.into_iter().flat_map(entries).chain(readmes);
     let text: String = pages.filter_map(|it| fs::read_to_string(it).ok()).collect();
     let commands: BTreeSet<String> = text.lines().filter_map(run_arguments).collect();
     assert!(commands.len() >= 8, "{commands:?}");

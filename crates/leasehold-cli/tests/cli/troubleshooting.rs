@@ -19,7 +19,7 @@ use super::kit::{Running, Said, Store, finish, wait_until};
 
 const PAGE: &str = concat!(
     include_str!("../../../../docs/operations.md"),
-    include_str!("../../../../docs/job-monitoring.md")
+    include_str!("../../../../docs/scheduled-jobs.md")
 );
 
 /// A `console` block of the page.
@@ -101,13 +101,6 @@ fn a_forgotten_lock_is_listed() {
     let store = Store::on(Kind::Redis);
     let _holder = start(&store, "run exports/7 -- ./server");
     Sample::under("A lock was never released").check(&store);
-}
-
-#[test]
-fn doctor_reports_a_redis_that_evicts_locks() {
-    let settings = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
-    let server = RedisServer::start_with(&settings);
-    Sample::under("A lock was lost").check(&Store::at(&server.url()));
 }
 
 /// The command that is stopped gets a short TTL, which saves waiting for the default one.

@@ -17,11 +17,12 @@ use crate::harness::{Deployment, doctor, program};
 
 pub(crate) mod kubeconfig;
 
-const PAGE: &str = concat!(
-    include_str!("../../../../docs/kubernetes.md"),
-    include_str!("../../../../docs/crontab.md"),
-    include_str!("../../../../docs/scheduled-jobs.md")
-);
+const MANIFESTS: [&str; 4] = [
+    include_str!("../../../../examples/kubernetes/role.yaml"),
+    include_str!("../../../../examples/kubernetes/leader.yaml"),
+    include_str!("../../../../examples/kubernetes/crontab.yaml"),
+    include_str!("../../../../examples/kubernetes/cronjob.yaml"),
+];
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// A namespace to which the documented manifests were applied.
@@ -36,15 +37,11 @@ impl Cluster {
     fn start() -> Self {
         let server = KubernetesServer::start();
         let (namespace, run) = (server.namespace(), TempDir::new().unwrap());
-        let blocks = PAGE.split("```yaml\n").skip(1);
-        let blocks = blocks.map(|it| it.split("```").next().unwrap());
-        // The pages also have rules for Prometheus.
-        let blocks = Vec::from_iter(blocks.filter(|it| it.contains("apiVersion:")));
         let manifests = run.path().join("manifests.yaml");
         // The documented job must be due.
         let now = humantime::format_rfc3339(std::time::SystemTime::now()).to_string();
         let schedule = format!("{} {} * * *", &now[14..16], &now[11..13]);
-        let text = blocks.join("---\n").replace("0 6 * * 1-5", &schedule);
+        let text = MANIFESTS.join("---\n").replace("0 6 * * 1-5", &schedule);
         fs::write(&manifests, text).unwrap();
         // A workload that this level would refuse gets a warning.
         let level = "pod-security.kubernetes.io/warn=restricted";

@@ -8,7 +8,7 @@ use crate::kit::{Store, bare, finish};
 mod deploys;
 mod repairs;
 
-const PAGE: &str = include_str!("../../../../../docs/crontab.md");
+const PAGE: &str = include_str!("../../../../../docs/scheduled-jobs.md");
 
 /// The text of `page` from this heading to the next one.
 fn section(page: &str, heading: &str) -> String {
@@ -48,9 +48,10 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
 
     // Without its file, a valid call gets as far as reading it.
     let unit = include_str!("../../../../../packaging/leasehold-crontab@.service");
-    let lines = PAGE
-        .lines()
-        .chain(unit.lines())
+    let manifest = include_str!("../../../../../examples/kubernetes/crontab.yaml");
+    let lines = [PAGE, unit, manifest]
+        .into_iter()
+        .flat_map(str::lines)
         .map(|it| it.replace([',', ']'], ""));
     let calls = lines.filter_map(|it| Some(it.split_once("leasehold crontab run ")?.1.to_owned()));
     let calls = Vec::from_iter(calls);
@@ -77,7 +78,7 @@ fn the_json_reference_has_every_field_of_a_job_and_of_check() {
         ask(store, "jobs --json --crontab").json(),
     );
     let pause = ask(store, "jobs --pause --for 1h --json --crontab").json();
-    let reference = include_str!("../../../../../docs/cli.md");
+    let reference = include_str!("../../../../../docs/json-and-metrics.md");
     for (row, objects) in [
         (
             "`crontab check`",

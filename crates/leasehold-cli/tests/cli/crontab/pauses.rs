@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use super::{FILE, ask, command, daily, due_now, job, seconds, write};
 use crate::kit::{Running, Store, finish, wait_until};
 
-const PAGE: &str = include_str!("../../../../../docs/job-rules.md");
+const PAGE: &str = include_str!("../../../../../docs/scheduled-jobs.md");
 const CURRENT: &str = env!("CARGO_BIN_EXE_leasehold");
 
 fn names(objects: &Value) -> Value {
@@ -296,8 +296,7 @@ fn a_pause_that_cannot_be_read_is_an_outage() {
 #[test]
 #[ignore = "deep: needs jq"]
 fn the_documented_deploy_leaves_the_pause_of_somebody_else() {
-    let mut scripts = PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"));
-    let script = scripts.find(|it| it.contains("--resume")).unwrap();
+    let script = include_str!("../../../../../examples/pause-and-deploy.sh");
     let script = script.replace(
         "./deploy.sh",
         "leasehold jobs --crontab app.cron --json > during; exit $STATUS",

@@ -35,7 +35,9 @@ fn a_second_start_of_the_hourly_unit_is_skipped_and_the_documented_command_runs_
             "{said:?}"
         );
     }
-    let by_hand = PAGE.lines().find(|it| it.starts_with("$ sudo "));
+    let by_hand = PAGE
+        .lines()
+        .find(|it| it.starts_with("$ sudo LEASEHOLD_URL="));
     assert_eq!(call(by_hand.unwrap(), "echo ran").stdout, "ran\n");
 }
 

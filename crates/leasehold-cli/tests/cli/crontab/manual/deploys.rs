@@ -19,7 +19,7 @@ use crate::{
 const ALL: [&str; 3] = ["daily", "tick", "frozen"];
 
 fn advice() -> String {
-    section("docs/job-rules.md", "Pausing for a deploy")
+    section("docs/scheduled-jobs.md", "Pausing for a deploy")
 }
 
 /// A crontab with a colleague's pause. Its jobs last until the file `finish` exists.
@@ -42,9 +42,7 @@ fn prepare(kind: Kind) -> Store {
 
 /// Starts the page's command. `deploy` stands for `deploy.sh`, and the wait lasts for `patience`.
 fn start_deploy(store: &Store, deploy: &str, patience: u32) -> Running {
-    let advice = advice();
-    let mut blocks = advice.split("```");
-    let script = blocks.find_map(|it| it.strip_prefix("sh\n")).unwrap();
+    let script = include_str!("../../../../../../examples/pause-and-deploy.sh");
     let script = script.replace("./deploy.sh", deploy);
     let script = script.replace("+ 600", &format!("+ {patience}"));
     // Renaming leaves the script of a deploy that is running as it is.
@@ -54,7 +52,7 @@ fn start_deploy(store: &Store, deploy: &str, patience: u32) -> Running {
         store.path().join("pause-and-deploy.sh"),
     )
     .unwrap();
-    let calls = commands(&advice, "leasehold run ");
+    let calls = commands(&advice(), "leasehold run ");
     shell(store, &format!("exec {}", calls[0]))
 }
 

@@ -9,7 +9,7 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Runs the leader of docs/everyday-use.md. */
+/** Runs the leader of examples/leader. */
 class EverydayTest extends Fixture {
   /** A term's first batch lasts until the loss, and the next term's until the test ends it. */
   private static final String BATCHES =
@@ -34,8 +34,7 @@ class EverydayTest extends Fixture {
   @Test
   @Tag("deep")
   void aLeaderStandsAgainAndFinishesItsBatch(@TempDir Path folder) throws Exception {
-    String page = Files.readString(Path.of("../../../docs/everyday-use.md"));
-    String program = page.split("```java\n", 2)[1].split("```", 2)[0];
+    String program = Files.readString(Path.of("../../../examples/leader/Dispatcher.java"));
     program = program.replace("redis://127.0.0.1:6379", redis() + "?prefix=" + prefix);
     Path source = Files.writeString(folder.resolve("Dispatcher.java"), program + BATCHES);
     Jvm leader = closeLater(new Jvm(Jvm.java(List.of("-cp", Jvm.CLASS_PATH, source.toString()))));
