@@ -308,8 +308,10 @@ class Recipes(Project):
             self.append(
                 "guide.py", f"async def sample_{number}() -> None:\n{indent(sample, '    ')}"
             )
+        # As for an installed package, mypy reports nothing inside it. The lint checks that code.
+        options = ["--strict", "--follow-imports=silent"]
         self.run_module(
-            "mypy", "--strict", "guide.py", PYTHONPATH="", MYPYPATH=os.path.abspath("python")
+            "mypy", *options, "guide.py", PYTHONPATH="", MYPYPATH=os.path.abspath("python")
         )
 
     def test_fastapi_with_sqlalchemy(self):
