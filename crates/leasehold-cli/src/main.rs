@@ -17,6 +17,7 @@ mod check;
 mod child;
 mod cli;
 mod commands;
+mod concurrent;
 mod duration;
 mod env;
 mod exit;

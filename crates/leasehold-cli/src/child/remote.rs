@@ -2,7 +2,7 @@
 //! `hold`. It can only be asked to stop, so nothing but its answer or the lease's end frees the lock.
 
 use std::{
-    io::{self, BufRead},
+    io::{self, BufRead, Read},
     os::fd::AsFd,
     sync::{
         Arc,
@@ -36,6 +36,9 @@ use crate::{
 
 /// The status of a caller whose input ends without one.
 const FAILED: Exit = Exit::Code(1);
+
+/// An input line of more bytes is no status, and is skipped without being stored.
+const MAX_LINE: usize = 1024;
 
 /// The program that has started `hold`.
 #[derive(Debug)]
@@ -206,17 +209,26 @@ fn wait_for_closed_output() -> bool {
 
 /// The first exit status in the input. Any other line must not release the lock under the work.
 fn read_status(reporter: &Reporter) -> Option<Exit> {
-    for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
-        let line = String::from_utf8_lossy(&line);
-        if let Ok(status) = line.trim().parse() {
+    let mut input = io::stdin().lock();
+    loop {
+        let mut line = Vec::new();
+        let read = input
+            .by_ref()
+            .take(MAX_LINE as u64 + 1)
+            .read_until(b'\n', &mut line);
+        let is_cut = read.ok().filter(|&it| it > 0)? > MAX_LINE && !line.ends_with(b"\n");
+        let line = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(&line));
+        if !is_cut && let Ok(status) = line.trim().parse() {
             return Some(Exit::Code(status));
         }
         let start: String = line.chars().take(20).collect();
         let message = format!("ignoring the input line {}", word(&start));
         let hint = "to release the lock, write an exit status from 0 to 255";
         reporter.say_hinted(Level::Warning, &message, Some(hint));
+        if is_cut {
+            input.skip_until(b'\n').ok()?;
+        }
     }
-    None
 }
 
 fn cannot_start(error: io::Error) -> Problem {

@@ -1,10 +1,12 @@
 //! Ending somebody else's lease, so that the next holder does not begin beside the old one.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::{StreamExt, TryStreamExt};
 use leasehold::{Client, Error, Holder, HolderKind};
 
 use crate::{
+    concurrent::in_order,
     duration,
     output::{Level, lock},
     time::CLOCK,
@@ -20,8 +22,10 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// acquiring, adopting or reconnecting misses it.
 const REPEAT: Duration = Duration::from_secs(1);
 
-/// Asks `holder` of `name` to release and waits until it has. Ends its lease if it has not in time,
-/// or cannot be asked. Whether it held at all. What people should know meanwhile goes to `say`.
+/// Receives what people should know while holders are evicted.
+type Say<'a> = &'a (dyn Fn(Level, String) + Sync);
+
+/// As [`evict_all`], for one holder. Returns whether it held the lock at all.
 ///
 /// # Errors
 ///
@@ -30,40 +34,100 @@ pub(super) async fn evict(
     client: &Client,
     name: &str,
     holder: &Holder,
-    say: &(dyn Fn(Level, String) + Sync),
+    say: Say<'_>,
 ) -> Result<bool, Error> {
+    let mut has_ended = false;
+    evict_all(client, name, &[holder], say, &mut |_| has_ended = true).await?;
+    Ok(has_ended)
+}
+
+/// Asks all `holders` of `name` to release, and waits until they have. Force-releases those that
+/// cannot be asked, and at one deadline those that are left. Calls `ended` for each hold that ends.
+///
+/// # Errors
+///
+/// The store does not answer.
+pub(super) async fn evict_all<'a>(
+    client: &'a Client,
+    name: &'a str,
+    holders: &[&'a Holder],
+    say: Say<'_>,
+    ended: &mut (dyn FnMut(&Holder) + Send),
+) -> Result<(), Error> {
+    let ask = |holders: &[&'a Holder]| {
+        in_order(
+            holders
+                .iter()
+                .map(|&it| client.ask_to_release(name, &it.value)),
+        )
+    };
+    let answers: Vec<bool> = ask(holders).try_collect().await?;
+    let (mut left, mut deaf) = (Vec::new(), Vec::new());
+    for (&holder, was_asked) in holders.iter().zip(answers) {
+        if was_asked { &mut left } else { &mut deaf }.push(holder);
+    }
+    force(client, name, &deaf, ended).await?;
     let begun = CLOCK.now();
-    if client.ask_to_release(name, &holder.value).await? {
-        let (mut said, mut asked) = (false, begun);
-        let mut pause = Duration::from_millis(5);
-        while CLOCK.now() - begun < PATIENCE {
-            CLOCK.sleep_until(CLOCK.now().after(pause)).await;
-            pause = (pause * 2).min(Duration::from_millis(200));
-            let holders = client.inspect(name).await?.holders;
-            match holders.iter().find(|it| it.value == holder.value) {
-                None => return Ok(true),
+    let (mut said, mut asked) = (false, begun);
+    let mut pause = Duration::from_millis(5);
+    while !left.is_empty() && CLOCK.now() - begun < PATIENCE {
+        if CLOCK.now() - asked >= REPEAT {
+            // The next repeat makes up for one that fails.
+            ask(&left).count().await;
+            asked = CLOCK.now();
+        }
+        if CLOCK.now() - begun >= SILENCE && !std::mem::replace(&mut said, true) {
+            let most = duration::show(PATIENCE);
+            let text = match left[..] {
+                [holder] => format!("waiting up to {most} for {holder} to stop its work"),
+                _ => format!(
+                    "waiting up to {most} for {} holders to stop their work",
+                    left.len()
+                ),
+            };
+            say(Level::Note, text);
+        }
+        CLOCK.sleep_until(CLOCK.now().after(pause)).await;
+        pause = (pause * 2).min(Duration::from_millis(200));
+        let current = client.inspect(name).await?.holders;
+        let kinds = BTreeMap::from_iter(current.into_iter().map(|it| (it.value, it.kind)));
+        for holder in std::mem::take(&mut left) {
+            match kinds.get(&holder.value) {
+                None => ended(holder),
                 // It has released the lock, and only its minimum hold is left.
-                Some(it) if it.kind == HolderKind::Kept => {
-                    return client.force_release(name, &it.value).await.map(|_| true);
+                Some(HolderKind::Kept) => {
+                    client.force_release(name, &holder.value).await?;
+                    ended(holder);
                 }
-                Some(_) => {}
-            }
-            if CLOCK.now() - asked >= REPEAT {
-                asked = CLOCK.now();
-                // The next repeat makes up for one that fails.
-                let _ = client.ask_to_release(name, &holder.value).await;
-            }
-            if CLOCK.now() - begun >= SILENCE && !std::mem::replace(&mut said, true) {
-                let most = duration::show(PATIENCE);
-                let text = format!("waiting up to {most} for {holder} to stop its work");
-                say(Level::Note, text);
+                Some(_) => left.push(holder),
             }
         }
+    }
+    for holder in &left {
         let text = format!(
-            "{}: the holder did not release and may still be running, unless it has handed its lease over",
+            "{}: {holder} did not release and may still be running, unless it has handed its lease over",
             lock(name)
         );
         say(Level::Warning, text);
     }
-    client.force_release(name, &holder.value).await
+    force(client, name, &left, ended).await
+}
+
+async fn force(
+    client: &Client,
+    name: &str,
+    holders: &[&Holder],
+    ended: &mut (dyn FnMut(&Holder) + Send),
+) -> Result<(), Error> {
+    let mut results = in_order(
+        holders
+            .iter()
+            .map(|it| client.force_release(name, &it.value)),
+    );
+    for holder in holders {
+        if results.try_next().await? == Some(true) {
+            ended(holder);
+        }
+    }
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use futures_util::StreamExt;
 use leasehold::{Client, Error, ErrorKind, JobPause, JobRecord};
 use serde_json::{Map, Value, json};
 
@@ -12,9 +13,10 @@ use super::{
 };
 use crate::{
     cli::{Global, Jobs},
+    concurrent::in_order,
     duration,
     exit::{Exit, Problem},
-    output::{self, Level, Reporter, escape, word},
+    output::{self, Level, Reporter, escape, with_name, word},
     records,
     store::Store,
     time,
@@ -97,11 +99,10 @@ impl Found {
         reporter: &Reporter,
     ) -> Result<Self, Problem> {
         let mut found = Self::default();
+        let mut selected = Vec::new();
         if let Some(crontab) = crontab {
-            for line in &crontab.jobs {
-                let context = Some((line, crontab.modified));
-                found.add(&line.name, context, client, reporter).await?;
-            }
+            let lines = crontab.jobs.iter();
+            selected.extend(lines.map(|it| (it.name.as_str(), Some((it, crontab.modified)))));
         } else if args.names.is_empty() {
             let prefix = args.name_prefix.as_deref().unwrap_or_default();
             let listing = client.job_listing(prefix).await?;
@@ -109,57 +110,61 @@ impl Found {
             (found.jobs, found.damaged) = (listing.records, listing.damaged);
             found.paused = listing.paused_without_record;
         } else {
-            for name in &args.names {
-                found.add(name, None, client, reporter).await?;
+            selected.extend(args.names.iter().map(|it| (it.as_str(), None)));
+        }
+        let look_up = |(name, line)| async move { (name, Self::one(name, line, client).await) };
+        let mut results = in_order(selected.into_iter().map(look_up));
+        while let Some((name, result)) = results.next().await {
+            match result {
+                Ok(one) => {
+                    found.jobs.extend(one.jobs);
+                    found.paused.extend(one.paused);
+                    found.pending.extend(one.pending);
+                    found.missing.extend(one.missing);
+                }
+                Err(error) => found.damaged.push(report_damage(name, error, reporter)?),
             }
         }
         Ok(found)
     }
 
     /// Looks up the job `name`. A crontab's `line` comes with the time of the file's last change.
-    async fn add(
-        &mut self,
+    async fn one(
         name: &str,
         line: Option<(&CrontabJob, SystemTime)>,
         client: &Client,
-        reporter: &Reporter,
-    ) -> Result<(), Problem> {
+    ) -> Result<Self, Error> {
+        let mut found = Self::default();
         let keeps_record = line.is_none_or(|it| it.0.keeps_record);
         let mut record = None;
         if keeps_record {
-            match client.job(name).await {
-                Ok(found) => record = found,
-                Err(error) => {
-                    self.damaged.push(report_damage(name, error, reporter)?);
-                    return Ok(());
-                }
-            }
+            record = client.job(name).await?;
         }
         // A record with a period is from before the line's conversion, and shows no pause.
         if let Some(job) = record.take_if(|it| line.is_none() || it.cron.is_some()) {
-            self.jobs.push(job);
-            return Ok(());
+            found.jobs.push(job);
+            return Ok(found);
         }
         let pause = match client.last_job_pause(name).await {
-            Err(error) if error.is_retryable() => return Err(error.into()),
+            Err(error) if error.is_retryable() => return Err(error),
             // A monitor may be allowed to read only the records.
-            found => found.unwrap_or_default(),
+            pause => pause.unwrap_or_default(),
         };
         let (now, until) = (time::now(), pause.as_ref().map(|it| it.until));
         if let Some(pause) = pause.filter(|it| now < it.until) {
-            self.paused.push((name.into(), pause));
+            found.paused.push((name.into(), pause));
         } else if keeps_record {
             // Such a record counts again if it is newer than any pause, or the line has missed a run.
             let started = record.as_ref().map(|it| it.last_run.started_at);
             let line = line.filter(|_| started.is_none() || started <= until);
             let state = line.and_then(|(line, modified)| first_run(line, modified, until, now));
             match (state, record) {
-                (Some(state), _) => self.pending.push((name.into(), state)),
-                (None, Some(job)) => self.jobs.push(job),
-                (None, None) => self.missing.push(name.into()),
+                (Some(state), _) => found.pending.push((name.into(), state)),
+                (None, Some(job)) => found.jobs.push(job),
+                (None, None) => found.missing.push(name.into()),
             }
         }
-        Ok(())
+        Ok(found)
     }
 
     /// A check of no job at all fails, as in the wrong store. A job without a record counts only if
@@ -321,9 +326,8 @@ async fn forget(
             Err(error) => damaged.push(report_damage(name, error, reporter)?),
         }
         if let Ok(Some(pause)) = client.job_pause(name).await {
-            let name = word(name);
-            let message = format!("{name} stays paused {}", records::pause(&pause));
-            let hint = format!("to end that, use leasehold jobs --resume {name}");
+            let message = format!("{} stays paused {}", word(name), records::pause(&pause));
+            let hint = with_name("to end that, use leasehold jobs --resume NAME", name);
             reporter.say_hinted(Level::Note, &message, Some(&hint));
         }
     }

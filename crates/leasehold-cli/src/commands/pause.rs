@@ -1,7 +1,8 @@
 //! `leasehold jobs --pause` and `leasehold jobs --resume`
 
-use std::time::SystemTime;
+use std::{collections::BTreeSet, time::SystemTime};
 
+use futures_util::{StreamExt, future::join_all};
 use leasehold::{Client, ErrorKind, Holder, HolderKind, JobRecord, JobRun, PauseChange};
 use serde_json::{Value, json};
 
@@ -11,6 +12,7 @@ use super::{
 };
 use crate::{
     cli::{Global, Jobs},
+    concurrent::{AT_ONCE, in_order},
     env,
     exit::{Exit, Problem},
     output::{self, Level, Reporter, escape, word},
@@ -47,39 +49,18 @@ pub(super) async fn run(
         }
         has_failed |= args.pause;
     }
-    let mut reports = Vec::new();
-    let mut unchanged = Vec::new();
-    let (mut outage, mut previous) = (None, None);
-    for (index, name) in names.iter().enumerate() {
-        let result = apply(args, crontab, (client, store), name).await;
-        let kind = result.as_ref().err().map(Problem::kind);
-        // One lost reply is no outage, but a store that hangs would cost a timeout for each job.
-        let is_down = kind == Some(ErrorKind::Unavailable)
-            || kind == Some(ErrorKind::Ambiguous) && kind == previous;
-        previous = kind;
-        match result {
-            Ok(Some(report)) => {
-                reports.push(report);
-                continue;
-            }
-            Ok(None) => reporter.say(
-                Level::Note,
-                format!("{} is not paused in {store}", word(name)),
-            ),
-            Err(problem) if kind == Some(ErrorKind::Unavailable) && reports.is_empty() => {
-                return Err(problem);
-            }
-            Err(problem) if is_down => {
-                unchanged.extend_from_slice(&names[index..]);
-                outage = Some(problem);
-                break;
-            }
-            Err(problem) => {
-                reporter.problem(&problem);
-                has_failed = true;
-            }
-        }
-        unchanged.push(name.clone());
+    let change = |name| apply(args, crontab, (client, store), name);
+    let Changes {
+        reports,
+        unchanged,
+        has_errors,
+        mut outage,
+    } = change_all(&names, change, store, reporter).await;
+    has_failed |= has_errors;
+    if let Some(problem) =
+        outage.take_if(|it| it.kind() == ErrorKind::Unavailable && reports.is_empty())
+    {
+        return Err(problem);
     }
     // Printing comes last, because counting the runs of a long pause can take seconds.
     print(&reports, &unchanged, store, args.pause, global.json)?;
@@ -101,6 +82,69 @@ pub(super) async fn run(
     } else {
         Exit::NO
     })
+}
+
+/// What came of all changes, in the order of the jobs.
+struct Changes<'a> {
+    reports: Vec<Report<'a>>,
+    unchanged: Vec<String>,
+    /// Whether an error was reported.
+    has_errors: bool,
+    /// Why the remaining jobs were left out.
+    outage: Option<Problem>,
+}
+
+async fn change_all<'a, F: Future<Output = Result<Option<Report<'a>>, Problem>> + Send>(
+    names: &'a [String],
+    change: impl Fn(&'a str) -> F + Send,
+    store: &Store,
+    reporter: &Reporter,
+) -> Changes<'a> {
+    let mut reports = Vec::new();
+    let mut unchanged = Vec::new();
+    let (mut outage, mut has_errors, mut was_unanswered) = (None, false, false);
+    // A change is not cancel safe, so each batch runs to its end.
+    for batch in names.chunks(AT_ONCE) {
+        if outage.is_some() {
+            unchanged.extend_from_slice(batch);
+            continue;
+        }
+        let changes = Vec::from_iter(batch.iter().map(|it| change(it)));
+        let results = join_all(changes).await;
+        // One lost reply is no outage, but a store that hangs would cost a timeout for each batch.
+        let is_repeat = std::mem::take(&mut was_unanswered);
+        for (name, result) in batch.iter().zip(results) {
+            let kind = result.as_ref().err().map(Problem::kind);
+            let is_unanswered = kind == Some(ErrorKind::Ambiguous);
+            was_unanswered |= is_unanswered;
+            match result {
+                Ok(Some(report)) => {
+                    reports.push(report);
+                    continue;
+                }
+                Ok(None) => reporter.say(
+                    Level::Note,
+                    format!("{} is not paused in {store}", word(name)),
+                ),
+                Err(problem)
+                    if kind == Some(ErrorKind::Unavailable) || is_unanswered && is_repeat =>
+                {
+                    outage.get_or_insert(problem);
+                }
+                Err(problem) => {
+                    reporter.problem(&problem);
+                    has_errors = true;
+                }
+            }
+            unchanged.push(name.clone());
+        }
+    }
+    Changes {
+        reports,
+        unchanged,
+        has_errors,
+        outage,
+    }
 }
 
 fn print(
@@ -137,7 +181,10 @@ async fn select(
         return Ok(crontab.jobs.iter().map(|it| it.name.clone()).collect());
     }
     let Some(prefix) = &args.name_prefix else {
-        return Ok(args.names.clone());
+        // Two changes of one job must not run at once.
+        let (mut names, mut seen) = (args.names.clone(), BTreeSet::new());
+        names.retain(|it| seen.insert(it.clone()));
+        return Ok(names);
     };
     let listing = client.job_listing(prefix).await?;
     warn_of_damage(&listing.damaged, reporter);
@@ -160,10 +207,11 @@ async fn select(
     }
     names.extend(listing.paused_without_record.into_iter().map(|it| it.0));
     // A record with a period can be from before a line's conversion, and shows no pause.
-    for name in periodic {
-        match client.job_pause(&name).await {
-            Ok(Some(_)) => names.push(name),
-            Err(error) if error.is_retryable() => return Err(error.into()),
+    let mut pauses = in_order(periodic.iter().map(|it| client.job_pause(it)));
+    for name in &periodic {
+        match pauses.next().await {
+            Some(Ok(Some(_))) => names.push(name.clone()),
+            Some(Err(error)) if error.is_retryable() => return Err(error.into()),
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use crate::{
     cli::{Global, Run, Schedule, Waiting},
     duration,
     exit::{Exit, Problem, Scheme},
-    output::{Level, Reporter, escape, lock, word},
+    output::{Level, Reporter, escape, lock, with_name},
     records::{self, State},
     store::Store,
     time::{self, CLOCK, Instant},
@@ -156,7 +156,7 @@ impl<'a> Job<'a> {
     }
 
     fn problem(&self, error: Error) -> Problem {
-        let name = word(error.lock_name().unwrap_or(self.name));
+        let name = error.lock_name().unwrap_or(self.name).to_owned();
         // No option helps a late start whose record is gone.
         let has_no_remedy = self.options.is_late_start && error.holder().is_none();
         let mut problem = Problem::from(error);
@@ -169,7 +169,7 @@ impl<'a> Job<'a> {
             let overlap = if suggests { OVERLAP_HINT } else { "" };
             problem.hint = problem
                 .hint
-                .map(|it| it.replace("NAME", &name) + skip + overlap);
+                .map(|it| with_name(&it, &name) + skip + overlap);
         }
         problem
     }
@@ -271,9 +271,8 @@ impl<'a> Job<'a> {
             (HolderKind::Kept, _) => rerun.into(),
             (_, State::Running) => "to run it again, wait for its end and add --now".into(),
             _ => format!(
-                "look for that process on its host; if it is gone, free the lock with leasehold \
-                 release --force {} --yes; {rerun}",
-                word(self.name)
+                "look for that process on its host; if it is gone, free the lock with {}; {rerun}",
+                with_name("leasehold release --force NAME --yes", self.name)
             ),
         };
         Problem::busy(format!("{message}: {details}")).hint(hint)

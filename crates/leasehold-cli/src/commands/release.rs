@@ -8,7 +8,7 @@ use crate::{
     check,
     cli::{Global, Release, Waiting},
     exit::{Exit, Problem},
-    output::{self, Level, Reporter, lock, word},
+    output::{self, Level, Reporter, lock, with_name, word},
     store::Store,
     wait::not_a_lock,
 };
@@ -45,9 +45,10 @@ fn given(text: &str) -> Result<Lease, Problem> {
         if text == "-" || text.starts_with("lease1:") || check::name(text).is_err() {
             return problem;
         }
+        let command = with_name("leasehold release --force NAME --yes", text);
         let name = word(text);
         problem.hint(format!(
-            "to force-release the lock {name}, which stops its holder: leasehold release --force {name} --yes"
+            "to force-release the lock {name}, which stops its holder: {command}"
         ))
     })
 }
@@ -65,20 +66,17 @@ async fn force(
         return Err(not_a_lock(name, &holders));
     }
     let mut hit = Vec::new();
-    for victim in choose(&holders, name, args)? {
-        if eviction::evict(client, name, victim, &|level, text| {
-            reporter.say(level, text)
-        })
-        .await?
-        {
-            let message = format!("{}: force-released {victim}", lock(name));
-            // Nothing in the store tells a holder that has stopped from one whose lease has ended.
-            let hint = "its work may still be running, so check that it has stopped";
-            let may_run = victim.kind != HolderKind::Kept;
-            reporter.say_hinted(Level::Note, &message, may_run.then_some(hint));
-            hit.push(Value::from(victim.value.as_str()));
-        }
-    }
+    let mut ended = |victim: &Holder| {
+        let message = format!("{}: force-released {victim}", lock(name));
+        // Nothing in the store tells a holder that has stopped from one whose lease has ended.
+        let hint = "its work may still be running, so check that it has stopped";
+        let may_run = victim.kind != HolderKind::Kept;
+        reporter.say_hinted(Level::Note, &message, may_run.then_some(hint));
+        hit.push(Value::from(victim.value.as_str()));
+    };
+    let victims = choose(&holders, name, args)?;
+    let say = |level, text| reporter.say(level, text);
+    eviction::evict_all(client, name, &victims, &say, &mut ended).await?;
     let exit = if hit.is_empty() { Exit::NO } else { Exit::YES };
     if exit == Exit::NO {
         let how = match show::held(&holders) {

@@ -104,7 +104,7 @@ pub(crate) fn text(
 }
 
 /// How a name is held, for people; `None` if it is not.
-fn how(holders: &[Holder], job: Option<&JobRecord>) -> Option<String> {
+pub(super) fn how(holders: &[Holder], job: Option<&JobRecord>) -> Option<String> {
     let first = holders.first()?;
     let state = State::of(first, job);
     Some(match (first.kind, first.mode) {

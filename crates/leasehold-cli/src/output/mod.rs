@@ -103,6 +103,17 @@ pub(crate) fn word(name: &str) -> String {
     }
 }
 
+/// Puts `name` in place of `NAME` in the commands of `hint`, so that it is never taken for an
+/// option. `NAME` must be the value of `--force`, or a command's last word.
+pub(crate) fn with_name(hint: &str, name: &str) -> String {
+    let mut hint = hint.to_owned();
+    if name.starts_with('-') {
+        hint = hint.replace("--force NAME", "--force=NAME");
+        hint = hint.replace(" NAME", " -- NAME");
+    }
+    hint.replace("NAME", &word(name))
+}
+
 /// The lock `name` in a sentence.
 pub(crate) fn lock(name: &str) -> String {
     match word(name) {
@@ -137,6 +148,19 @@ mod tests {
         }
         assert_eq!(lock("job"), "lock \"job\"");
         assert_eq!(lock("job "), "lock 'job '");
+    }
+
+    #[test]
+    fn a_name_in_a_command_is_never_an_option() {
+        let hint = "see status NAME, or release --force NAME --yes";
+        assert_eq!(
+            with_name(hint, "a b"),
+            "see status 'a b', or release --force 'a b' --yes"
+        );
+        assert_eq!(
+            with_name(hint, "--all"),
+            "see status -- --all, or release --force=--all --yes"
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{FencingToken, Holder, HolderKind, JobRecord, Status, Waiting};
+use leasehold::{FencingToken, Holder, HolderKind, JobRecord, JobRun, Status, Waiting};
 
 use crate::{
     records::{self, State},
@@ -32,13 +32,13 @@ pub(crate) enum What {
     Held,
     /// Somebody holds it now.
     Acquired,
-    /// Its holder has it no more.
+    /// Its holder has it no more. A poll cannot tell a release from a loss, as in a restart of the store.
     Released,
     /// Its holder did not renew it in time.
     Expired,
     /// Somebody waits for it.
     Waits,
-    /// Somebody gave up waiting, and did not get it.
+    /// A waiter has left the queue, and was not seen to hold the lock.
     GaveUp,
     /// Its holder is done, and only the minimum hold is left.
     Finished,
@@ -85,8 +85,36 @@ impl Change {
 /// What is remembered of a lock until the next look.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    holders: BTreeMap<String, Held>,
-    waiters: BTreeMap<String, String>,
+    holders: ByOwner<Held>,
+    waiters: ByOwner<String>,
+}
+
+/// A map that is sorted by owner. Most locks have one holder, and a `BTreeMap` allocates for eleven.
+#[derive(Debug)]
+struct ByOwner<T>(Box<[(String, T)]>);
+
+impl<T> ByOwner<T> {
+    fn new(entries: impl Iterator<Item = (String, T)>) -> Self {
+        let mut entries = Vec::from_iter(entries);
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        entries.dedup_by(|a, b| a.0 == b.0);
+        Self(entries.into())
+    }
+
+    fn get(&self, owner: &str) -> Option<&T> {
+        let index = self.0.binary_search_by(|it| it.0.as_str().cmp(owner));
+        Some(&self.0[index.ok()?].1)
+    }
+
+    fn has(&self, owner: &str) -> bool {
+        self.get(owner).is_some()
+    }
+}
+
+impl<T> Default for ByOwner<T> {
+    fn default() -> Self {
+        Self(Box::default())
+    }
 }
 
 #[derive(Debug)]
@@ -105,7 +133,7 @@ struct Held {
 
 /// Compares `locks`, as they were `now`, with those of the last look.
 pub(super) fn compare(
-    last: &BTreeMap<String, Seen>,
+    mut last: BTreeMap<String, Seen>,
     locks: &[Status],
     jobs: &[JobRecord],
     now: Instant,
@@ -114,16 +142,14 @@ pub(super) fn compare(
     let mut seen = BTreeMap::new();
     let nothing = Seen::default();
     for lock in locks {
-        let before = last.get(&lock.name).unwrap_or(&nothing);
+        let before = last.remove(&lock.name).unwrap_or_default();
         let job = records::find(jobs, &lock.name);
-        let after = Seen::new(lock, job, before, now);
+        let after = Seen::new(lock, job, &before, now);
         before.until(&after, &lock.name, job, now, &mut changes);
         seen.insert(lock.name.clone(), after);
     }
-    for (name, before) in last {
-        if !seen.contains_key(name) {
-            before.until(&nothing, name, records::find(jobs, name), now, &mut changes);
-        }
+    for (name, before) in &last {
+        before.until(&nothing, name, records::find(jobs, name), now, &mut changes);
     }
     (seen, changes)
 }
@@ -151,8 +177,8 @@ impl Seen {
         };
         let waiter = |waiter: &Waiting| (waiter.value.clone(), waiter.to_string());
         Self {
-            holders: lock.holders.iter().map(holder).collect(),
-            waiters: lock.waiters.iter().map(waiter).collect(),
+            holders: ByOwner::new(lock.holders.iter().map(holder)),
+            waiters: ByOwner::new(lock.waiters.iter().map(waiter)),
         }
     }
 
@@ -165,16 +191,18 @@ impl Seen {
         now: Instant,
         changes: &mut Vec<Change>,
     ) {
+        let is_free = after.holders.0.is_empty() && after.waiters.0.is_empty();
         let mut add = |what, owner: &str, who: &str| {
             let held = after.holders.get(owner).or_else(|| self.holders.get(owner));
             changes.push(Change {
                 state: held.map(|it| it.state),
-                forced: what == What::Released && held.is_some_and(|it| it.was_forced(job, now)),
+                forced: what == What::Released
+                    && held.is_some_and(|it| it.was_forced(job, is_free, now)),
                 ..Change::new(what, name, owner, who)
             });
         };
-        for (owner, held) in &self.holders {
-            if !after.holders.contains_key(owner) {
+        for (owner, held) in &self.holders.0 {
+            if !after.holders.has(owner) {
                 let what = if held.ran_out(now) {
                     What::Expired
                 } else {
@@ -183,14 +211,14 @@ impl Seen {
                 add(what, owner, &held.who);
             }
         }
-        for (owner, who) in &self.waiters {
-            let is_there = after.waiters.contains_key(owner) || after.holders.contains_key(owner);
+        for (owner, who) in &self.waiters.0 {
+            let is_there = after.waiters.has(owner) || after.holders.has(owner);
             if !is_there {
                 add(What::GaveUp, owner, who);
             }
         }
-        for (owner, held) in &after.holders {
-            if !self.holders.contains_key(owner) {
+        for (owner, held) in &after.holders.0 {
+            if !self.holders.has(owner) {
                 add(What::Acquired, owner, &held.who);
             }
             match (self.holders.get(owner).map(|it| it.state), held.state) {
@@ -201,8 +229,8 @@ impl Seen {
                 (_, State::Kept | State::Finished) => add(What::Finished, owner, &held.who),
             }
         }
-        for (owner, who) in &after.waiters {
-            if !self.waiters.contains_key(owner) {
+        for (owner, who) in &after.waiters.0 {
+            if !self.waiters.has(owner) {
                 add(What::Waits, owner, who);
             }
         }
@@ -210,11 +238,15 @@ impl Seen {
 }
 
 impl Held {
-    /// Whether its run says so, or it is gone early although nobody was left to release it.
-    fn was_forced(&self, job: Option<&JobRecord>, now: Instant) -> bool {
-        let run = job.and_then(|job| job.last_finished.as_ref());
-        run.is_some_and(|run| run.force_released && self.token == Some(run.fencing_token))
-            || self.stays_until.is_some_and(|until| now < until)
+    /// Whether its run says so, or it is gone early although nobody was left to release it. The
+    /// latter also happens if the store loses its data, which takes the record too, and if a manual
+    /// run takes the lock over, which never leaves it free.
+    fn was_forced(&self, job: Option<&JobRecord>, is_free: bool, now: Instant) -> bool {
+        let is_own = |run: &&JobRun| self.token == Some(run.fencing_token);
+        let finished = job.and_then(|it| it.last_finished.as_ref()).filter(is_own);
+        let last = job.map(|it| &it.last_run).filter(is_own);
+        finished.is_some_and(|run| run.force_released)
+            || is_free && last.is_some() && self.stays_until.is_some_and(|until| now < until)
     }
 
     /// Whether its time was up. Holders renew after a third of it: one that had less than half left
@@ -250,7 +282,7 @@ mod tests {
                 [] => vec![],
                 _ => vec![Status::new("j".into(), holders, vec![])],
             };
-            let (next, changes) = compare(&last, &locks, &[], second(at));
+            let (next, changes) = compare(last, &locks, &[], second(at));
             last = next;
             all.extend(changes.iter().map(|it| it.what));
         }
@@ -274,9 +306,10 @@ mod tests {
             let holder = Holder::foreign(HolderKind::Foreign, holder.into(), left);
             [Status::new("j".into(), vec![holder], waiters)]
         };
-        let (first, _) = compare(&BTreeMap::new(), &locks("h", vec![waiting]), &[], second(0));
+        let before = locks("h", vec![waiting]);
         let whats = |locks: &[Status]| -> Vec<What> {
-            let (_, changes) = compare(&first, locks, &[], second(1));
+            let (first, _) = compare(BTreeMap::new(), &before, &[], second(0));
+            let (_, changes) = compare(first, locks, &[], second(1));
             changes.iter().map(|it| it.what).collect()
         };
         assert_eq!(whats(&locks("w", vec![])), [What::Released, What::Acquired]);

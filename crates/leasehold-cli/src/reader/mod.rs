@@ -153,7 +153,7 @@ impl Reader {
             ..
         } = overview?;
         incomplete.map_or(Ok(()), Err)?;
-        let (last, mut changes) = compare(&self.last, &locks, &jobs, at);
+        let (last, mut changes) = compare(std::mem::take(&mut self.last), &locks, &jobs, at);
         self.last = last;
         if std::mem::take(&mut self.is_first) {
             changes.retain(|it| !matches!(it.what, What::Finished | What::Crashed));

@@ -122,6 +122,23 @@ impl Browser {
         self.call("Input.insertText", json!({ "text": text }));
     }
 
+    /// Presses the browser's Back button.
+    pub(crate) fn back(&mut self) {
+        let history = self.call("Page.getNavigationHistory", json!({}));
+        let index = usize::try_from(history["currentIndex"].as_u64().unwrap()).unwrap();
+        let entry = json!({ "entryId": history["entries"][index - 1]["id"] });
+        self.call("Page.navigateToHistoryEntry", entry);
+    }
+
+    /// Waits until the element that is chosen by `selector` is on the screen, and is not covered.
+    pub(crate) fn wait_in_view(&mut self, selector: &str) {
+        self.wait_for(&format!(
+            "(() => {{ const it = document.querySelector({selector:?}); \
+             const box = it.getBoundingClientRect(); \
+             return it.contains(document.elementFromPoint(box.x + 4, box.y + box.height / 2)); }})()"
+        ));
+    }
+
     /// Writes what is seen into a PNG file.
     pub(crate) fn picture(&mut self, path: &Path) {
         let picture = self.call("Page.captureScreenshot", json!({}));

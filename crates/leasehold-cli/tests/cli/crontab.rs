@@ -132,6 +132,19 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
 }
 
 #[test]
+fn import_writes_no_file_that_its_names_make_too_large() {
+    let line = "@daily /bin/true\n";
+    let comment = "#".repeat(256 * 1024 - line.len() - 1);
+    let said = import(&Store::new(), &format!("{comment}\n{line}"), "");
+    assert_eq!((said.code(), said.stdout.len()), (2, 0));
+    assert!(
+        said.stderr.contains("would be larger than 256 KiB"),
+        "{}",
+        said.stderr
+    );
+}
+
+#[test]
 fn a_system_crontab_becomes_one_file_per_user_which_nobody_else_runs() {
     let store = &Store::new();
     let original = "@daily root /bin/a\r\n@daily\tnobody  /bin/b x\r\n";

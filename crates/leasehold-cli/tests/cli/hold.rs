@@ -14,7 +14,7 @@ use nix::{
 };
 use serde_json::Value;
 
-use super::kit::{Running, Store, wait_until};
+use super::kit::{Running, Store, peak_memory, wait_until};
 
 mod helpers;
 mod programs;
@@ -131,6 +131,44 @@ fn only_a_status_releases_the_lock() {
     hold.write("7");
     assert_eq!(hold.ends("released", 7)["cause"], Value::Null);
     assert!(!store.is_held("job") && !store.is_held("other"));
+}
+
+#[test]
+fn a_huge_input_line_is_neither_stored_nor_taken_for_a_status() {
+    let store = Store::new();
+    let mut hold = Hold::held(&store, "job --ttl 5m");
+    let before = peak_memory(hold.pid());
+    // Its start and its end each look like a status.
+    hold.write(&format!("1{}2", " ".repeat(32 << 20)));
+    let growth = peak_memory(hold.pid()) - before;
+    assert!(growth < 16 << 10, "{growth} KiB");
+    hold.write("7");
+    hold.ends("released", 7);
+}
+
+#[test]
+fn a_force_release_of_all_asks_every_holder_before_any_has_answered() {
+    let store = Store::new();
+    let mut holds = [(); 3].map(|()| Hold::held(&store, "job --shared --ttl 5m"));
+    let force = store.start("release --force job --all --yes --json".split(' '));
+    for hold in &mut holds {
+        assert_eq!(hold.expect("stop")["cause"], "force_released");
+    }
+    assert_eq!(store.status("job")["holders"].as_array().unwrap().len(), 3);
+    holds.iter_mut().for_each(|it| it.write("0"));
+    assert_eq!(force.end().json()["owners"].as_array().unwrap().len(), 3);
+    assert!(!store.is_held("job"));
+}
+
+#[test]
+#[ignore = "deep: waits for the deadline of 30 s"]
+fn holders_that_do_not_answer_are_force_released_at_one_deadline() {
+    let store = Store::new();
+    let _holds = [(); 3].map(|()| Hold::held(&store, "job --permits 3 --ttl 5m"));
+    let said = store.ask("release --force job --all --yes".split(' '));
+    let counts = ["waiting up to", "did not release", "force-released"];
+    assert_eq!(counts.map(|it| said.stderr.matches(it).count()), [1, 3, 3]);
+    assert!(!store.is_held("job"));
 }
 
 #[test]

@@ -354,6 +354,14 @@ impl Drop for Running {
     }
 }
 
+/// The most memory that a process has used so far, in KiB.
+pub(crate) fn peak_memory(pid: Pid) -> u64 {
+    leasehold_testkit::platform::require_linux();
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let (_, rest) = status.split_once("VmHWM:").unwrap();
+    rest.split_whitespace().next().unwrap().parse().unwrap()
+}
+
 /// Waits until `condition` holds, and fails the test if that takes too long.
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();

@@ -201,3 +201,23 @@ fn a_name_in_place_of_a_lease_leads_to_force() {
         "{said:?}"
     );
 }
+
+#[test]
+fn a_printed_command_takes_a_name_that_looks_like_an_option_as_a_name() {
+    let store = Store::new();
+    let ask = |line: &str| store.ask(line.split(' '));
+    // Runs the command in the hint of `line`.
+    let follow = |line: &str| {
+        let hint = ask(line).stderr;
+        let (_, rest) = hint.split_once(" leasehold ").expect(&hint);
+        let printed = rest.split([',', '\n']).next().unwrap();
+        let said = ask(printed);
+        assert_eq!(said.code(), 0, "{printed}: {said:?}");
+        said.stdout
+    };
+    assert_eq!(ask("acquire --ttl 1h -- --all").code(), 0);
+    let status = follow("run job --cron @daily --timezone UTC --now --also=--all -- true");
+    assert!(status.starts_with("--all: held"), "{status}");
+    follow("release -- --all");
+    assert_eq!(ask("status -- --all").code(), 1);
+}

@@ -18,12 +18,16 @@ mod browser;
 mod bucket;
 #[cfg(feature = "system-tests")]
 mod crontab;
+#[cfg(feature = "system-tests")]
+mod dashboard;
 mod descendants;
 #[cfg(feature = "system-tests")]
 mod doctor;
 #[cfg(feature = "system-tests")]
 mod fence;
 mod file;
+#[cfg(feature = "system-tests")]
+mod growth;
 mod guard;
 mod hold;
 mod input;

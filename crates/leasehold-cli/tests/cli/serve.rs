@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    io::{Read, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     time::Duration,
 };
 
 use serde_json::{Value, json};
 
-use super::kit::{Running, Store, wait_until};
+use super::kit::{LIMIT, Running, Store, wait_until};
 
 /// A page that is served.
 pub(crate) struct Page {
@@ -237,6 +237,7 @@ fn a_secret_is_required_of_local_requests_too() {
     for path in [
         "/",
         "/page.js",
+        "/panel.js",
         "/api/locks",
         "/api/lock?name=a",
         "/api/jobs",
@@ -322,4 +323,52 @@ fn a_held_lock_is_never_reported_as_free() {
         assert_eq!(lock["held"], true, "{lock}");
     }
     assert_eq!(page.get("/api/lock?name=b").status, 404);
+}
+
+/// Neither is a force-release, although a minimum hold ends early.
+#[test]
+fn the_history_calls_neither_a_manual_run_nor_a_flush_a_release() {
+    let server = leasehold_testkit::servers::RedisServer::start();
+    let store = Store::at(&server.url());
+    let run = |line: &str| assert_eq!(store.ask(line.split(' ')).code(), 0);
+    run("run job --once-per 365d -- true");
+    run("run kept --at-least 1h -- true");
+    run("acquire held --ttl 1h");
+    let page = Page::start(&store, &[]);
+    let assert_unexplained = |name: &str, index: usize| {
+        let span = || page.json(&format!("/api/lock?name={name}"))["history"][index].take();
+        wait_until("the hold has ended", || span()["end"].is_string());
+        let span = span();
+        let is_neutral = span["end"] == "gone" || span["end"] == "unknown";
+        assert!(is_neutral && span["forced"] == false, "{span}");
+    };
+    run("run job --once-per 365d --now -- true");
+    assert_unexplained("job", 0);
+    server.cli(&["FLUSHALL"]);
+    assert_unexplained("kept", 0);
+    assert_unexplained("held", 0);
+}
+
+#[test]
+#[ignore = "deep: waits for the timeout of 30 s"]
+fn a_connection_without_a_whole_request_is_closed_and_a_stream_of_events_is_not() {
+    let store = Store::new();
+    let page = Page::start(&store, &[]);
+    let requests = [
+        "GET /api/events HTTP/1.1\r\nHost: localhost\r\n\r\n",
+        "",
+        "GET / HTTP/1.1\r\n",
+    ];
+    let [events, silent @ ..] = requests.map(|request| {
+        let mut stream = TcpStream::connect(&page.address).unwrap();
+        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    });
+    for mut stream in silent {
+        stream.read_to_end(&mut Vec::new()).expect("it is closed");
+    }
+    store.ask(["acquire", "later", "--ttl", "10m"]);
+    let mut lines = BufReader::new(events).lines();
+    assert!(lines.any(|it| it.unwrap().contains("\"later\"")));
 }

@@ -38,6 +38,10 @@ pub(super) fn run(args: &CrontabImport, reporter: &Reporter) -> Result<Exit, Pro
     }
     let (text, _) = file::read(&args.file)?;
     let (converted, mut notes) = convert(&text, args)?;
+    if converted.len() > file::MAX_SIZE {
+        let message = "with its names, the crontab would be larger than 256 KiB";
+        return Err(Problem::usage(message).hint("split it into several files, and import each"));
+    }
     output::bytes(&converted)?;
     let mut crontab = Crontab::parse(&converted)?;
     let advice = Advice::about(&crontab, &args.file);

@@ -2,11 +2,13 @@
 
 use std::process::Command;
 
+use futures_util::StreamExt;
 use leasehold::ErrorKind;
 
 use super::file::{Job, Options};
 use crate::{
     cli::Global,
+    concurrent::in_order,
     exit::{Exit, Problem},
     output::{self, Level, Reporter},
     store::Store,
@@ -29,12 +31,17 @@ pub(super) async fn run(
     let answer = async {
         let client = Store::find(global)?.connect().await?;
         let mut options = Options::new();
+        let mut questions = Vec::new();
         for job in jobs {
             let arguments: Vec<String> = serde_json::from_str(job).unwrap_or_default();
             let (run, cron) = options.parse(&arguments)?;
             let job = client.lock(&run.name).cron(cron);
             let job = job.with_retry_failed(run.schedule.retry_failed);
-            let is_due = match job.is_due().await {
+            questions.push(async move { job.is_due().await });
+        }
+        let mut answers = in_order(questions);
+        while let Some(answer) = answers.next().await {
+            let is_due = match answer {
                 Ok(is_due) => is_due,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
                 // Such as one damaged record.

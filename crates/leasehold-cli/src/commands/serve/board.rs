@@ -1,7 +1,6 @@
 //! What is known of all locks, and those who are told of each change.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -10,11 +9,15 @@ use leasehold::{Holder, JobPause, JobRecord, Status};
 use serde_json::{Map, Value, json};
 use tokio::sync::broadcast;
 
-use super::{history::History, jobs, metrics::Metrics};
+use super::{
+    history::{History, Poll},
+    jobs,
+    metrics::Metrics,
+};
 use crate::{
     commands::show,
     output::word,
-    reader::{Look, later},
+    reader::{Change, Look, What, later},
     records::{self, State},
     time::{self, CLOCK, Instant, Wall},
 };
@@ -38,7 +41,8 @@ struct Known {
     /// The same moment by the wall clock; `None` before the first successful poll.
     observed: Option<Wall>,
     took: Duration,
-    locks: BTreeMap<String, Status>,
+    /// Sorted by name.
+    locks: Vec<Status>,
     jobs: Vec<JobRecord>,
     paused_without_record: Vec<(String, JobPause)>,
     jobs_denied: bool,
@@ -51,15 +55,14 @@ struct Known {
 }
 
 impl Board {
-    /// `about` is which store it is; `can_end` whether leases can be ended here.
-    pub(super) fn new(mut about: Map<String, Value>, can_end: bool) -> Self {
-        about.insert("can_end".into(), can_end.into());
+    /// `about` says what is served, and is added to each list of all locks.
+    pub(super) fn new(about: Map<String, Value>) -> Self {
         Self {
             known: Mutex::new(Known {
                 at: CLOCK.now(),
                 observed: None,
                 took: Duration::ZERO,
-                locks: BTreeMap::new(),
+                locks: Vec::new(),
                 jobs: Vec::new(),
                 paused_without_record: Vec::new(),
                 jobs_denied: false,
@@ -74,60 +77,36 @@ impl Board {
     }
 
     /// Takes in what a look showed, and tells what is new.
-    pub(super) fn take(&self, look: Look) {
+    pub(super) fn take(&self, mut look: Look) {
         let mut known = self.known();
         let (now, wall) = (CLOCK.now(), time::wall());
         let (was_at, since) = (known.at, now - look.at);
         let jitter = JITTER + look.took.max(known.took);
         let tells_all = known.staleness().is_some() || look.slow.is_some();
+        let poll = Poll {
+            at: wall,
+            previous: known.observed,
+        };
         (known.trouble, known.slow) = (None, look.slow);
         (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
-        let mut locks = BTreeMap::new();
-        let mut changed = Vec::new();
         known.jobs_denied = look.jobs_denied.is_some();
         known.paused_without_record = look.paused_without_record;
+        look.locks.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        let old_locks = std::mem::replace(&mut known.locks, look.locks);
         let old_jobs = std::mem::replace(&mut known.jobs, look.jobs);
-        for lock in look.locks {
+        known.record(&look.changes, &old_locks, poll);
+        let has_changed = |lock: &&Status| {
             let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
             let has_new_state = |it: &Holder| State::of(it, old) != State::of(it, new);
             let is_news = tells_all || lock.holders.iter().any(has_new_state);
-            let before = known.locks.remove(&lock.name).filter(|_| !is_news);
-            if before.is_none_or(|before| !is_same((&before, was_at), (&lock, look.at), jitter)) {
-                changed.push(Value::Object(known.object(&lock)));
-            }
-            locks.insert(lock.name.clone(), lock);
-        }
-        let gone = std::mem::replace(&mut known.locks, locks);
-        for change in &look.changes {
-            known.metrics.count(change.what);
-            let lock = known.locks.get(&change.name);
-            let holders = lock.into_iter().flat_map(|lock| &lock.holders);
-            let held = holders.clone().find(|it| it.value == change.owner);
-            let for_long = held.and_then(|it| it.held_for);
-            known.history.note(change, wall, for_long);
-        }
-        let Known {
-            history,
-            locks,
-            jobs,
-            ..
-        } = &mut *known;
-        for (name, lock) in &*locks {
-            let job = records::find(jobs, name);
-            for holder in &lock.holders {
-                let run = records::run_of(holder, job);
-                history.update(name, holder, State::of(holder, job), run, wall);
-            }
-        }
-        for job in jobs.iter() {
-            for run in job.last_finished.iter().chain([&job.last_run]) {
-                history.note_outcome(&job.name, run);
-            }
-        }
-        history.limit(|name| locks.contains_key(name));
+            let before = find(&old_locks, &lock.name).filter(|_| !is_news);
+            before.is_none_or(|before| !is_same((before, was_at), (lock, look.at), jitter))
+        };
+        let changed = Vec::from_iter(known.locks.iter().filter(has_changed));
+        let names = old_locks.iter().map(|it| &it.name);
+        let gone = Vec::from_iter(names.filter(|it| find(&known.locks, it).is_none()));
         if tells_all || !changed.is_empty() || !gone.is_empty() {
-            let gone: Vec<&String> = gone.keys().collect();
-            self.tell(&known.dated(json!({ "locks": changed, "gone": gone })));
+            self.tell(|| known.listing(json!({ "gone": gone }), changed));
         }
     }
 
@@ -136,7 +115,7 @@ impl Board {
         let mut known = self.known();
         if known.trouble.as_deref() != Some(reason) {
             known.trouble = Some(reason.into());
-            self.tell(&known.dated(json!({ "locks": known.objects(), "gone": [] })));
+            self.tell(|| known.listing(json!({ "gone": [] }), &known.locks));
         }
     }
 
@@ -146,24 +125,22 @@ impl Board {
         let updates = self.updates.subscribe();
         let mut all = self.about.clone();
         all.insert("all".into(), true.into());
-        all.insert("locks".into(), known.objects());
-        (known.dated(all.into()).to_string(), updates)
+        (known.listing(all.into(), &known.locks), updates)
     }
 
     /// All locks, as `leasehold list --json` has them.
-    pub(super) fn locks(&self) -> Value {
+    pub(super) fn locks(&self) -> String {
         let mut all = self.about.clone();
         all.insert("version".into(), 1.into());
         let known = self.known();
-        all.insert("locks".into(), known.objects());
-        known.dated(all.into())
+        known.listing(all.into(), &known.locks)
     }
 
     /// One lock as `leasehold status --json` has it, and what happened to it.
     pub(super) fn lock(&self, name: &str) -> Value {
         let known = self.known();
         let free = || Status::new(name.into(), Vec::new(), Vec::new());
-        let lock = known.locks.get(name).cloned().unwrap_or_else(free);
+        let lock = find(&known.locks, name).cloned().unwrap_or_else(free);
         let mut object = known.object(&lock);
         object.insert("version".into(), 1.into());
         object.insert("history".into(), known.history.of(name).into());
@@ -184,9 +161,8 @@ impl Board {
     /// For Prometheus.
     pub(super) fn metrics(&self) -> String {
         let known = self.known();
-        let locks: Vec<&Status> = known.locks.values().collect();
         let answers = known.trouble.is_none();
-        let mut text = known.metrics.text(&locks, &known.jobs, answers);
+        let mut text = known.metrics.text(&known.locks, &known.jobs, answers);
         if answers {
             text += &jobs::metrics(&known.jobs, known.jobs_denied);
         }
@@ -198,9 +174,11 @@ impl Board {
         self.known().trouble.clone()
     }
 
-    fn tell(&self, update: &Value) {
-        // Nobody may be listening.
-        let _ = self.updates.send(update.to_string().into());
+    /// Builds the `update` only if somebody listens, because it can be large.
+    fn tell(&self, update: impl FnOnce() -> String) {
+        if self.updates.receiver_count() > 0 {
+            let _ = self.updates.send(update().into());
+        }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -214,8 +192,45 @@ impl Known {
         self.trouble.as_deref().or(self.slow.as_deref())
     }
 
-    fn objects(&self) -> Value {
-        self.locks.values().map(|lock| self.object(lock)).collect()
+    /// The JSON text of `object` with `locks`. It is written lock by lock, because a tree of values
+    /// takes ten times the memory of its text.
+    fn listing<'a>(&self, object: Value, locks: impl IntoIterator<Item = &'a Status>) -> String {
+        let mut text = String::from(r#"{"locks":["#);
+        for (index, lock) in locks.into_iter().enumerate() {
+            text += if index == 0 { "" } else { "," };
+            text += &Value::Object(self.object(lock)).to_string();
+        }
+        text + "]," + &self.dated(object).to_string()[1..]
+    }
+
+    /// Adds what `poll` has shown to the history. `old` are the locks of the poll before.
+    fn record(&mut self, changes: &[Change], old: &[Status], poll: Poll) {
+        for change in changes {
+            self.metrics.count(change.what);
+            // A waiter in a long queue is listed only once it has moved up.
+            let was_unlisted = change.what == What::Waits
+                && find(old, &change.name).is_some_and(|it| it.unlisted > 0);
+            let mut holders = find(&self.locks, &change.name)
+                .into_iter()
+                .flat_map(|it| &it.holders);
+            let held = holders.find(|it| it.value == change.owner);
+            let for_long = held.and_then(|it| it.held_for);
+            self.history.note(change, poll, for_long, was_unlisted);
+        }
+        for lock in &self.locks {
+            let job = records::find(&self.jobs, &lock.name);
+            for holder in &lock.holders {
+                let run = records::run_of(holder, job);
+                self.history
+                    .update(&lock.name, holder, State::of(holder, job), run, poll);
+            }
+        }
+        for job in &self.jobs {
+            for run in job.last_finished.iter().chain([&job.last_run]) {
+                self.history.note_outcome(&job.name, run);
+            }
+        }
+        self.history.limit(|name| find(&self.locks, name).is_some());
     }
 
     /// `lock` as it is now, or as it was last seen if the data is stale.
@@ -230,6 +245,7 @@ impl Known {
             object["holders"][index]["acquired_at"] = timestamp(acquired);
         }
         object.insert("display_name".into(), word(&lock.name).into());
+        object.insert("summary".into(), json!(show::how(&lock.holders, job)));
         object
     }
 
@@ -243,6 +259,12 @@ impl Known {
         }
         object
     }
+}
+
+/// The lock `name` among `locks`, which are sorted by name.
+fn find<'a>(locks: &'a [Status], name: &str) -> Option<&'a Status> {
+    let index = locks.binary_search_by(|it| it.name.as_str().cmp(name));
+    locks.get(index.ok()?)
 }
 
 fn timestamp(wall: Option<Wall>) -> Value {

@@ -41,9 +41,9 @@ impl Metrics {
     }
 
     /// The store's metrics in Prometheus's text format.
-    pub(super) fn text(&self, locks: &[&Status], jobs: &[JobRecord], answers: bool) -> String {
+    pub(super) fn text(&self, locks: &[Status], jobs: &[JobRecord], answers: bool) -> String {
         let held = locks.iter().filter(|lock| !lock.is_free()).count();
-        let waiting = || locks.iter().map(|lock| lock.waiting());
+        let waiting = || locks.iter().map(Status::waiting);
         let holders = locks.iter().flat_map(|lock| {
             let job = records::find(jobs, &lock.name);
             lock.holders

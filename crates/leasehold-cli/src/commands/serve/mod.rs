@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use self::{access::Access, board::Board, site::Site};
@@ -17,6 +18,7 @@ use crate::{
 
 mod access;
 mod board;
+mod connections;
 mod history;
 mod jobs;
 mod metrics;
@@ -61,7 +63,10 @@ async fn serve(
     let listener = TcpListener::bind(args.listen).await.map_err(refused)?;
     let address: SocketAddr = listener.local_addr().map_err(refused)?;
     let mut looks = Reader::new(client.clone(), args.prefix_of_names.clone()).start();
-    let board = Arc::new(Board::new(store.object(), secret.is_some()));
+    let mut about = store.object();
+    about.insert("can_end".into(), secret.is_some().into());
+    about.insert("name_prefix".into(), json!(args.prefix_of_names));
+    let board = Arc::new(Board::new(about));
     let site = Arc::new(Site {
         client,
         board: Arc::clone(&board),
@@ -75,10 +80,7 @@ async fn serve(
         format!("http://{address} shows the locks in {store}"),
     );
     tokio::select! { biased;
-        served = async { axum::serve(listener, pages).await } => {
-            served.map_err(refused)?;
-            Ok(Exit::YES)
-        }
+        never = connections::accept(listener, pages) => match never {},
         () = async {
             let mut has_warned = false;
             while let Some(look) = looks.recv().await {

@@ -26,6 +26,7 @@ use crate::{
 const PAGE: &str = include_str!("page/index.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = include_str!("page/page.js");
+const PANEL_SCRIPT: &str = include_str!("page/panel.js");
 const JOBS_SCRIPT: &str = include_str!("page/jobs.js");
 
 /// Nothing from elsewhere is loaded, and nothing written into a page is run.
@@ -34,6 +35,8 @@ const POLICY: &str = "default-src 'self'; img-src data:; base-uri 'none'; form-a
 
 /// The content type of Prometheus's text format.
 const METRICS: &str = "text/plain; version=0.0.4";
+
+const JSON: &str = "application/json";
 
 const LARGEST_REQUEST: usize = 16 * 1024;
 
@@ -55,16 +58,21 @@ pub(super) fn router(site: Arc<Site>) -> Router {
     let file = |kind, content: &'static str| get(move || ready(text(kind, content)));
     let view = |of: fn(&Arc<Board>) -> Response| get(move |site: Shared| ready(of(&site.board)));
     let lock = async |site: Shared, RawQuery(query)| site.lock(&query.unwrap_or_default());
-    let end = async |site: Shared, request: Request| site.end(request).await;
+    // In a task of its own, or a client that disconnects would leave a holder asked but not forced.
+    let end = async |site: Shared, request: Request| {
+        let ended = tokio::spawn(async move { site.end(request).await }).await;
+        ended.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
+    };
     Router::new()
         .route("/", file("text/html", PAGE))
         .route("/page.css", file("text/css", STYLE))
         .route("/page.js", file("text/javascript", SCRIPT))
+        .route("/panel.js", file("text/javascript", PANEL_SCRIPT))
         .route("/jobs.js", file("text/javascript", JOBS_SCRIPT))
         .route("/metrics", view(|it| text(METRICS, it.metrics())))
         .route("/api/events", view(|it| stream::respond(Arc::clone(it))))
         .route("/api/jobs", view(|it| object(StatusCode::OK, &it.jobs())))
-        .route("/api/locks", view(|it| object(StatusCode::OK, &it.locks())))
+        .route("/api/locks", view(|it| text(JSON, it.locks() + "\n")))
         .route("/api/lock", get(lock))
         .route("/api/end", post(end))
         .fallback((StatusCode::NOT_FOUND, "not found\n"))
@@ -188,8 +196,7 @@ fn wrong(reason: &str) -> Response {
 }
 
 fn object(status: StatusCode, value: &Value) -> Response {
-    let kind = [(header::CONTENT_TYPE, "application/json")];
-    (status, kind, format!("{value}\n")).into_response()
+    (status, text(JSON, format!("{value}\n"))).into_response()
 }
 
 fn text(kind: &'static str, text: impl Into<Body>) -> Response {

@@ -1,18 +1,12 @@
 //! Server-sent events: everything once, and then what changes.
 
-use std::{
-    convert::Infallible,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::response::{
     IntoResponse, Response,
     sse::{Event, KeepAlive, Sse},
 };
-use futures_core::Stream;
+use futures_util::{StreamExt, stream};
 use tokio::sync::{broadcast::error::RecvError, mpsc};
 
 use super::board::Board;
@@ -22,7 +16,7 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 
 /// Tells of everything on `board` for as long as somebody listens.
 pub(super) fn respond(board: Arc<Board>) -> Response {
-    let (events, told) = mpsc::channel(1);
+    let (events, mut told) = mpsc::channel(1);
     tokio::spawn(async move {
         'anew: loop {
             let (all, mut updates) = board.listen();
@@ -47,15 +41,6 @@ pub(super) fn respond(board: Arc<Board>) -> Response {
         }
     });
     let alive = KeepAlive::new().interval(SIGN_OF_LIFE);
-    Sse::new(Events(told)).keep_alive(alive).into_response()
-}
-
-struct Events(mpsc::Receiver<Event>);
-
-impl Stream for Events {
-    type Item = Result<Event, Infallible>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(cx).map(|event| event.map(Ok))
-    }
+    let events = stream::poll_fn(move |cx| told.poll_recv(cx)).map(Ok::<_, Infallible>);
+    Sse::new(events).keep_alive(alive).into_response()
 }

@@ -105,9 +105,9 @@ impl<'a> Table<'a> {
                 What::Crashed => format!("{BOLD}crashed: {who} sends no heartbeat{PLAIN}"),
                 What::Finished => format!("{who} finished, and its minimum hold remains"),
                 What::Released if change.forced => format!("force-released {who}"),
-                What::Released => format!("released by {who}"),
+                What::Released => format!("no longer held by {who}"),
                 What::Acquired => format!("acquired by {who}"),
-                What::GaveUp => format!("{who} gave up waiting"),
+                What::GaveUp => format!("{who} left the queue"),
                 What::Held | What::Waits => continue,
             };
             self.tell(format!("{}: {text}", lock(&change.name)));

@@ -240,24 +240,29 @@ fn a_pause_that_an_outage_interrupts_reports_what_it_has_changed() {
     let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
     let proxy = runtime.block_on(Proxy::start(server.address()));
     let store = &Store::at(&format!("redis://{}", proxy.address()));
-    // It goes on after one job without a reply, and gives up after two in a row.
-    let lines = ["lost-1", "a", "lost-2", "lost-3", "b"];
-    write(store, &lines.map(|it| job(it, "@daily", "true")).concat());
+    // It goes on after one batch of jobs without a reply, and gives up after two in a row.
+    let batches = |names: &[&str]| {
+        let batch = |name| (0..16).map(move |it| format!("{name}.{it}"));
+        Vec::from_iter(names.iter().flat_map(batch))
+    };
+    let lines = batches(&["lost-1", "a", "lost-2", "lost-3", "b"]);
+    write(
+        store,
+        &String::from_iter(lines.iter().map(|it| job(it, "@daily", "true"))),
+    );
     proxy.swallow_replies_to("leasehold-run.lost");
     let calls = ["", "--json "].map(|option| {
         let line = format!("jobs --pause --for 1h {option}--crontab");
         Running::start(&mut command(store, &line))
     });
     let [text, json] = calls.map(Running::end);
-    assert!(text.stdout.starts_with("a: paused until "), "{text:?}");
-    let rest = "these jobs may be unchanged: lost-1, lost-2, lost-3, b";
-    assert!(text.stderr.contains(rest), "{text:?}");
+    assert!(text.stdout.starts_with("a.0: paused until "), "{text:?}");
+    let unchanged = batches(&["lost-1", "lost-2", "lost-3", "b"]);
+    let rest = format!("these jobs may be unchanged: {}", unchanged.join(", "));
+    assert!(text.stderr.contains(&rest), "{text:?}");
     assert_eq!((text.code(), json.code()), (2, 2));
-    assert_eq!(names(&json.json()["changed"]), json!(["a"]));
-    assert_eq!(
-        json.json()["unchanged"],
-        json!(["lost-1", "lost-2", "lost-3", "b"])
-    );
+    assert_eq!(names(&json.json()["changed"]), json!(batches(&["a"])));
+    assert_eq!(json.json()["unchanged"], json!(unchanged));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// The table of periodic jobs, from /api/jobs. It uses the helpers of page.js.
+// The table of periodic jobs, from /api/jobs. It uses the helpers of page.js and panel.js.
 'use strict';
 
 const FIRST_JOBS = 10; // the server sends the unhealthy ones first
@@ -59,24 +59,19 @@ function drawUnrecorded(jobs) {
   const body = by('unrecorded-jobs');
   while (body.rows.length > jobs.length) body.deleteRow(-1);
   jobs.forEach((job, index) => {
-    fillSkipRow(body.rows[index] ?? body.insertRow(), job.display_name, `no record, ${pauseOf(job.pause)}`);
+    fillSkipRow(body.rows[index] ?? body.insertRow(), nameOf(job), `no record, ${pauseOf(job.pause)}`);
   });
 }
 
-/** Puts the panel below its job, or else beside the locks. It moves only what is out of place, which loses the focus. */
+/** Puts the panel below its job, or else beside the locks. */
 function arrangeRows() {
-  const [body, panel] = [by('jobs'), by('one')];
+  const panel = by('one');
   const open = isChosenAmongLocks ? undefined : jobRows.get(chosen);
   const parent = open ? panelRow.cells[0] : document.querySelector('main');
   if (panel.parentElement !== parent) parent.append(panel);
   for (const row of jobRows.values()) row.querySelector('button').setAttribute('aria-expanded', row === open);
   const wanted = [...jobRows.values()].flatMap(row => [row, skipRows.get(row), row === open && panelRow]).filter(Boolean);
-  for (const row of [...body.rows]) {
-    if (!wanted.includes(row)) row.remove();
-  }
-  wanted.forEach((row, index) => {
-    if (body.rows[index] !== row) body.insertBefore(row, body.rows[index] ?? null);
-  });
+  arrange(by('jobs'), wanted);
 }
 
 /** Fills the top of the panel. @param {Record<string, any> | undefined} job */
@@ -133,7 +128,7 @@ function fillJob(row, job) {
   const time = at => at ? [relative(at), clock(at)] : ['none'];
   const miss = job.last_miss;
   const cells = [
-    [job.display_name, job.display_name],
+    [nameOf(job), nameOf(job)],
     [[job.summary, ...miss ? [`${miss.count} missed, last ${time(miss.last)[0]}`] : []]],
     time(run.started_at),
     [durationOf(run)],
@@ -150,7 +145,8 @@ function fillJob(row, job) {
   else skipRows.delete(row);
   cells.forEach(([text, title = ''], index) => {
     const cell = row.cells[index] ?? row.insertCell();
-    set(index ? cell : nameButton(cell, job), text);
+    if (index) set(cell, text);
+    else setName(nameButton(cell, job), text);
     cell.title = title;
     cell.dataset.heading = headings[index].textContent;
   });
@@ -163,6 +159,15 @@ function fillSkipRow(row, name, text) {
   set(row.cells[1] ?? row.insertCell(), text);
   row.cells[1].colSpan = panelRow.cells[0].colSpan - 1;
   return row;
+}
+
+/** A name that does not fit is cut in the middle, because similar names differ at the end. @param {HTMLElement} button @param {string} name */
+function setName(button, name) {
+  if (button.firstChild) return;
+  const letters = [...new Intl.Segmenter().segment(name)].map(it => it.segment);
+  for (const part of letters.length > 16 ? [letters.slice(0, -8), letters.slice(-8)] : [letters]) {
+    set(button.appendChild(document.createElement('span')), part.join(''));
+  }
 }
 
 /** Opens and closes the job's panel. @param {HTMLElement} cell @param {Record<string, any>} job */
@@ -181,4 +186,4 @@ by('all-jobs').onclick = () => {
   showsAllJobs = true;
   drawJobs();
 };
-pollJobs();
+const firstJobs = pollJobs();

@@ -4,7 +4,7 @@
 
 const by = id => document.getElementById(id);
 const locks = new Map(); // name → what the server said, and when
-const rows = new Map(); // name → the row on the page
+let rows = new Map(); // name → the row on the page
 const jobNames = new Set(); // filled by jobs.js, like the next
 let jobAlert = '';
 let title = document.title;
@@ -13,6 +13,7 @@ let shown = STEP;
 let chosen = null;
 let isChosenAmongLocks = false; // a job's lock can be in both tables
 let canEnd = false;
+let scope = ''; // the prefixes that limit what is served, in words
 let frozenAt = null; // while the data is stale, its times stand still
 let events;
 
@@ -46,7 +47,9 @@ function take(news) {
   if (news.all) {
     locks.clear();
     canEnd = news.can_end;
-    by('store').textContent = news.store + (news.prefix ? ` (prefix ${news.prefix})` : '');
+    scope = (news.prefix ? ` under the prefix “${news.prefix}”` : '') +
+      (news.name_prefix ? ` whose names begin with “${news.name_prefix}”` : '');
+    set(by('store'), `in ${news.store}${scope}`);
     title = `Locks in ${news.store}`;
   }
   for (const name of news.gone ?? []) locks.delete(name);
@@ -77,6 +80,7 @@ const describe = (holder, {job}) => {
   const state = holder.state === 'finished' && job ? job.summary : holder.state;
   return (STATES[state] ?? `${state}: `) + holder.who;
 };
+const isShared = lock => lock.holders.some(it => it.mode !== 'exclusive');
 const waiting = lock => lock.waiters.length + (lock.more_waiters ?? 0);
 
 // The table of jobs shows a lock that only a recorded run has.
@@ -101,25 +105,12 @@ function found() {
 function draw() {
   const all = found();
   const page = all.slice(0, shown);
-  const names = new Set(page.map(it => it.name));
-  for (const [name, row] of rows) {
-    if (!names.has(name)) {
-      row.remove();
-      rows.delete(name);
-    }
-  }
-  // Rows that stay where they are are not touched: whoever reads or points at one is not disturbed.
-  let place = by('locks').firstElementChild;
-  for (const lock of page) {
-    const row = rows.get(lock.name) ?? newRow(lock);
-    fill(row, lock);
-    if (row === place) place = place.nextElementSibling;
-    else by('locks').insertBefore(row, place);
-  }
+  rows = new Map(page.map(lock => [lock.name, rows.get(lock.name) ?? newRow(lock)]));
+  for (const lock of page) fill(rows.get(lock.name), lock);
+  arrange(by('locks'), [...rows.values()]);
   by('none').hidden = all.length > 0 || frozenAt !== null;
+  set(by('none'), whyEmpty());
   const active = [...locks.values()].filter(it => it.holders.some(isActive)).length;
-  const hasJobs = [...locks.values()].some(isJob);
-  set(by('none'), hasJobs ? 'No locks other than those of the jobs above.' : 'No locks.');
   by('more').hidden = all.length <= shown;
   by('more').textContent = `Show more (${all.length - page.length} left)`;
   const count = plainLocks();
@@ -133,23 +124,27 @@ function draw() {
   document.title = jobAlert ? `${jobAlert} · ${title}` : title;
 }
 
-function newRow({name, display_name}) {
+function whyEmpty() {
+  const hidden = plainLocks().length;
+  if (hidden) return `No lock matches the filter “${by('find').value}”. Clear it to see all ${hidden}.`;
+  return `No locks${scope}${locks.size ? ', other than those of jobs' : ''}.`;
+}
+
+function newRow(lock) {
   const row = document.createElement('tr');
   for (let cell = 0; cell < 5; cell++) row.insertCell().className = cell > 1 ? 'number' : '';
   const button = document.createElement('button');
   button.type = 'button';
-  button.textContent = display_name;
-  button.onclick = () => choose(name, true);
+  set(button, nameOf(lock));
+  button.onclick = () => choose(lock.name, true);
   row.cells[0].append(button);
-  row.cells[0].title = display_name;
-  rows.set(name, row);
   return row;
 }
 
 function fill(row, lock) {
   const [first, ...others] = lock.holders;
   const who = first ? describe(first, lock) + (others.length ? ` and ${others.length} more` : '') : 'none';
-  set(row.cells[1], who);
+  set(row.cells[1], isShared(lock) ? `${lock.summary}: ${who}` : who);
   row.cells[1].title = who;
   row.classList.toggle('idle', !lock.holders.some(isActive));
   row.classList.toggle('crashed', first?.state === 'crashed');
@@ -168,166 +163,30 @@ function count(row, lock) {
 
 setInterval(() => {
   for (const [name, row] of rows) count(row, locks.get(name));
-  if (detail) timeline(detail);
 }, 1000);
 
-// ---- one lock
+// ---- helpers, also for the other scripts
 
-let detail = null; // the chosen lock with its history
-let requests = 0;
-
-/** @param {string | null} name @param {boolean} amongLocks */
-function choose(name, amongLocks = false) {
-  const isOther = name !== chosen;
-  chosen = name;
-  isChosenAmongLocks = amongLocks;
-  history.replaceState(null, '', name === null ? '#' : '#' + encodeURIComponent(name));
-  if (name === null || isOther && !amongLocks) by('one').hidden = true;
-  draw();
-  drawJobs();
-  if (name === null) return;
-  look().then(() => {
-    by('one-name').focus({preventScroll: true});
-    if (!amongLocks) by('job-facts').scrollIntoView({block: 'nearest'});
-  });
-}
-
-async function look() {
-  const request = ++requests;
-  const lock = await fetch('api/lock?name=' + encodeURIComponent(chosen))
-    .then(answer => answer.ok ? answer.json() : null)
-    .catch(() => null);
-  if (request !== requests || chosen === null) return;
-  by('one').hidden = !lock;
-  detail = lock && {...lock, at: performance.now()};
-  if (!lock) return;
-  set(by('one-name'), lock.display_name);
-  by('holders').replaceChildren(...lock.holders.map(holder => {
-    const token = holder.fencing_token ? `, fencing token ${holder.fencing_token}` : '';
-    const item = line(describe(holder, lock), (holder.note ? `value ${holder.note}` : '') + token);
-    if (canEnd) {
-      const end = document.createElement('button');
-      end.type = 'button';
-      end.textContent = 'Release …';
-      end.setAttribute('aria-label', `Force-release the lock of ${holder.who}`);
-      end.onclick = () => ask(lock, holder);
-      item.append(end);
-    }
-    return item;
-  }));
-  if (!lock.holders.length) by('holders').append(nobody());
-  by('waiters').replaceChildren(...lock.waiters.map(waiter => line(waiter.who)));
-  if (!lock.waiters.length) by('waiters').append(nobody());
-  if (lock.more_waiters) by('waiters').append(line(`and ${lock.more_waiters} more`));
-  timeline(detail);
-  past(lock.history.map(untilStop));
-}
-
-function nobody() {
-  const item = line('none');
-  item.className = 'nobody';
-  return item;
-}
-
-function line(text, small) {
-  const item = document.createElement('li');
-  set(item, text);
-  if (small) {
-    const more = document.createElement('small');
-    set(more, ' ' + small.replace(/^, /, ''));
-    item.append(more);
+/**
+ * Makes `children` those of `parent`, in this order. It leaves alone what is in place, because a move
+ * loses the focus and the selection.
+ * @param {Element} parent @param {Element[]} children
+ */
+function arrange(parent, children) {
+  const [wanted, focused] = [new Set(children), document.activeElement];
+  for (const child of [...parent.children]) {
+    if (!wanted.has(child)) child.remove();
   }
-  return item;
-}
-
-const ENDS = {
-  hold: {released: 'released', expired: 'lease expired', kept: 'finished'},
-  wait: {acquired: 'waited, then acquired', 'gave-up': 'gave up waiting'},
-};
-
-// A hold is shown until its work ended, without the minimum hold that follows.
-/** @param {Record<string, any>} span */
-function untilStop(span) {
-  const work = span.stopped ? {...span, to: span.stopped_at, end: span.stopped} : span;
-  return work.end && ['failed', 'terminated'].includes(span.outcome) ? {...work, end: span.outcome} : work;
-}
-
-function timeline(lock) {
-  const spans = lock.history.map(untilStop);
-  by('timeline').hidden = !spans.length;
-  if (!spans.length) return;
-  const time = text => Date.parse(text);
-  const now = time(lock.observed_at) + since(lock); // by the server's clock
-  const last = Math.max(...spans.flatMap(it => [time(it.from), it.to ? time(it.to) : now]));
-  const first = Math.min(last - 2000, ...spans.map(it => time(it.from)));
-  const whole = last - first;
-  by('axis').replaceChildren(...[first, first + whole / 2, last].map(at => {
-    const tick = document.createElement('span');
-    tick.textContent = clock(at);
-    return tick;
-  }));
-  // One lane for each owner that overlaps with others.
-  const lanes = [];
-  const bars = spans.map(it => {
-    const bar = document.createElement('i');
-    const [from, to] = [time(it.from), it.to ? time(it.to) : last];
-    let lane = lanes.findIndex(end => end <= from);
-    if (lane < 0) lane = lanes.length;
-    lanes[lane] = to;
-    bar.className = `${it.what} ${it.end ?? ''}`;
-    bar.style.left = `${100 * (from - first) / whole}%`;
-    bar.style.width = `${100 * (to - from) / whole}%`;
-    bar.style.top = `${lane + .3}rem`;
-    bar.title = it.who;
-    return bar;
-  });
-  by('line').style.height = `${lanes.length + .4}rem`;
-  by('line').replaceChildren(...bars);
-}
-
-function past(spans) {
-  by('history').replaceChildren(...spans.toReversed().slice(0, 30).map(it => {
-    const how = it.end ? ENDS[it.what][it.end] ?? it.end : it.what === 'hold' ? 'holding' : 'waiting';
-    const text = !it.forced ? how : it.stopped ? `${how}, force-released` : 'force-released';
-    const item = line(`${it.who}: ${text}`, it.to ? `${clock(it.from)} – ${clock(it.to)}` : `since ${clock(it.from)}`);
-    item.className = it.end ?? '';
-    return item;
-  }));
-}
-
-// ---- ending a lease
-
-let victim = null;
-
-function ask({name, display_name}, holder) {
-  victim = {name, owner: holder.owner};
-  set(by('whose'), `${holder.who} holds ${display_name}.`);
-  by('answer').textContent = '';
-  by('end').disabled = false;
-  by('sure').showModal();
-}
-
-by('sure').querySelector('form').onsubmit = async submit => {
-  submit.preventDefault();
-  by('end').disabled = true;
-  by('answer').textContent = 'Asking the holder to stop …';
-  try {
-    const answer = await fetch('api/end', {
-      method: 'POST',
-      headers: {'X-Leasehold-Secret': encodeURIComponent(by('secret').value)},
-      body: JSON.stringify(victim),
-    });
-    const {ended, error} = await answer.json();
-    if (error) throw new Error(error);
-    if (ended) by('sure').close();
-    else by('answer').textContent = 'It no longer holds the lock.';
-  } catch (error) {
-    by('answer').textContent = error.message;
-    by('end').disabled = false;
+  let place = parent.firstElementChild;
+  for (const child of children) {
+    if (child === place) place = place.nextElementSibling;
+    else parent.insertBefore(child, place);
   }
-};
+  if (focused !== document.activeElement) focused?.focus({preventScroll: true});
+}
 
-// ---- the rest
+/** A name as it is, or quoted as in the CLI if it could be mistaken for another. @param {Record<string, any>} it */
+const nameOf = it => /[\p{Cc}\p{Cf}]|[^\S ]|^( |\$?')| $| {2}/u.test(it.name) ? it.display_name : it.name;
 
 // A text that is set anew is read out anew, and moves what the reader has selected.
 function set(element, text) {
@@ -364,22 +223,3 @@ by('more').onclick = () => {
   draw();
 };
 new IntersectionObserver(([seen]) => seen.isIntersecting && by('more').click()).observe(by('more'));
-by('close').onclick = () => {
-  const row = panelRow.previousElementSibling ?? rows.get(chosen);
-  choose(null);
-  row?.querySelector('button').focus();
-};
-by('cancel').onclick = () => by('sure').close();
-document.onkeydown = key => {
-  const types = key.target.matches('input, select');
-  if (key.key === '/' && !types) {
-    key.preventDefault();
-    by('find').focus();
-  } else if (key.key === 'Escape' && chosen !== null && !by('sure').open) {
-    by('close').click();
-  }
-};
-// By then jobs.js has run.
-document.addEventListener('DOMContentLoaded', () => {
-  if (location.hash.length > 1) choose(decodeURIComponent(location.hash.slice(1)));
-});

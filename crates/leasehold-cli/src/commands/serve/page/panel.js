@@ -1,0 +1,256 @@
+// The panel of the chosen lock or job, whose name is in the address, and the dialog for a force-release.
+// It uses the helpers of page.js.
+'use strict';
+
+let detail = null; // the chosen lock with its history
+let requests = 0;
+let wantsFocus = false; // the panel was just opened
+
+// ---- the address
+
+/** Goes to a lock's panel, or back to the list. @param {string | null} name @param {boolean} amongLocks */
+function choose(name, amongLocks = false) {
+  const address = name === null ? location.pathname + location.search : `#${encodeURIComponent(name)}`;
+  if (name === chosen) history.replaceState({amongLocks}, '', address);
+  else history.pushState({amongLocks}, '', address);
+  followAddress();
+}
+
+function nameInAddress() {
+  const text = location.hash.slice(1);
+  try {
+    return decodeURIComponent(text) || null;
+  } catch {
+    return text; // a name such as 100% that was typed as it is
+  }
+}
+
+function followAddress() {
+  const name = nameInAddress();
+  const opener = (panelRow.isConnected ? jobRows : rows).get(chosen)?.querySelector('button');
+  const hadFocus = by('one').contains(document.activeElement);
+  if (name !== chosen) by('one').hidden = true;
+  chosen = name;
+  isChosenAmongLocks = history.state?.amongLocks ?? false;
+  draw();
+  drawJobs();
+  wantsFocus = name !== null;
+  if (name !== null) look();
+  else if (hadFocus) opener?.focus({preventScroll: true});
+}
+
+// ---- the panel
+
+async function look() {
+  const [request, name] = [++requests, chosen];
+  const lock = await fetch(`api/lock?name=${encodeURIComponent(name)}`)
+    .then(answer => answer.json())
+    .catch(() => null);
+  await firstJobs; // they decide where the panel is
+  // A lost connection is reported by the heartbeat, and the panel is drawn again when it is back.
+  if (request !== requests || name !== chosen || !lock) return;
+  by('one').hidden = false;
+  by('one').classList.toggle('refused', 'error' in lock);
+  detail = lock.error ? null : {...lock, at: performance.now()};
+  set(by('one-name'), detail ? nameOf(lock) : name);
+  set(by('summary'), lock.error ?? (isShared(lock) ? lock.summary : ''));
+  if (detail) {
+    drawHolders(lock);
+    drawWaiters(lock);
+    timeline(detail);
+    past(lock.history.map(untilStop));
+  }
+  if (wantsFocus) {
+    wantsFocus = false;
+    by('one-name').focus({preventScroll: true});
+    by(panelRow.isConnected ? 'job-facts' : 'one').scrollIntoView({block: 'nearest'});
+  }
+}
+
+/**
+ * Shows `entries` in a list. An entry keeps its item, and with it the focus and the selection.
+ * @param {HTMLElement} list
+ * @param {{key: string, text: string, small?: string, kind?: string}[]} entries
+ */
+function drawList(list, entries) {
+  const known = new Map([...list.children].map(it => [it.dataset.key, it]));
+  const items = entries.map(({key, text, small = '', kind = ''}) => {
+    const item = known.get(key) ?? document.createElement('li');
+    known.delete(key);
+    if (!item.firstChild) item.append(document.createElement('span'), ' ', document.createElement('small'));
+    item.dataset.key = key;
+    item.className = kind;
+    set(item.children[0], text);
+    set(item.children[1], small);
+    return item;
+  });
+  arrange(list, items);
+  return items;
+}
+
+const NOBODY = [{key: '', text: 'none', kind: 'nobody'}];
+
+/** How an entry holds a lock or wants it, unless it is exclusive. @param {Record<string, any>} entry */
+function modeOf({mode}) {
+  if (mode?.permits) return mode.permits === 1 ? 'a permit' : `${mode.permits} permits`;
+  return mode === 'read' ? 'reading' : '';
+}
+
+/** @param {Record<string, any>} lock */
+function drawHolders(lock) {
+  const entries = lock.holders.map(holder => {
+    const {owner, note, fencing_token: token} = holder;
+    const facts = [modeOf(holder), note && `value ${note}`, token && `fencing token ${token}`];
+    return {key: `${lock.name} ${owner}`, text: describe(holder, lock), small: facts.filter(Boolean).join(', ')};
+  });
+  const items = drawList(by('holders'), entries.length ? entries : NOBODY);
+  lock.holders.forEach((holder, index) => {
+    if (!canEnd || items[index].querySelector('button')) return;
+    const end = items[index].appendChild(document.createElement('button'));
+    end.type = 'button';
+    end.textContent = 'Release …';
+    end.setAttribute('aria-label', `Force-release the lock of ${holder.who}`);
+    end.onclick = () => ask(lock, holder);
+  });
+}
+
+/** @param {Record<string, any>} lock */
+function drawWaiters(lock) {
+  const entries = lock.waiters.map(it => ({key: it.owner, text: it.who, small: modeOf(it) && `for ${modeOf(it)}`}));
+  if (lock.more_waiters) entries.push({key: 'more', text: `and ${lock.more_waiters} more`});
+  drawList(by('waiters'), entries.length ? entries : NOBODY);
+}
+
+// ---- the history
+
+// A poll sees that somebody is gone, but not whether the lock was released or lost.
+const ENDS = {
+  hold: {open: 'holding', gone: 'held', unknown: 'held, then not observed', expired: 'lease expired', kept: 'finished'},
+  wait: {open: 'waiting', gone: 'waited', unknown: 'waited, then not observed', acquired: 'waited, then acquired'},
+};
+
+// A hold is shown until its work ended, without the minimum hold that follows.
+/** @param {Record<string, any>} span */
+function untilStop(span) {
+  const work = span.stopped ? {...span, to: span.stopped_at, end: span.stopped} : span;
+  return work.end && ['failed', 'terminated'].includes(span.outcome) ? {...work, end: span.outcome} : work;
+}
+
+function timeline(lock) {
+  const spans = lock.history.map(untilStop);
+  by('timeline').hidden = !spans.length;
+  if (!spans.length) return;
+  const time = text => Date.parse(text);
+  const now = time(lock.observed_at) + since(lock); // by the server's clock
+  const last = Math.max(...spans.flatMap(it => [time(it.from), it.to ? time(it.to) : now]));
+  const first = Math.min(last - 2000, ...spans.map(it => time(it.from)));
+  const whole = last - first;
+  by('axis').replaceChildren(...[first, first + whole / 2, last].map(at => {
+    const tick = document.createElement('span');
+    tick.textContent = clock(at);
+    return tick;
+  }));
+  // One lane for each owner that overlaps with others.
+  const lanes = [];
+  const bars = spans.map(it => {
+    const bar = document.createElement('i');
+    const [from, to] = [time(it.from), it.to ? time(it.to) : last];
+    let lane = lanes.findIndex(end => end <= from);
+    if (lane < 0) lane = lanes.length;
+    lanes[lane] = to;
+    bar.className = `${it.what} ${it.end ?? ''}`;
+    bar.style.left = `${100 * (from - first) / whole}%`;
+    bar.style.width = `${100 * (to - from) / whole}%`;
+    bar.style.top = `${lane + .3}rem`;
+    bar.title = it.who;
+    return bar;
+  });
+  by('line').style.height = `${lanes.length + .4}rem`;
+  by('line').replaceChildren(...bars);
+}
+
+/** @param {Record<string, any>[]} spans */
+function past(spans) {
+  drawList(by('history'), spans.toReversed().slice(0, 30).map(it => {
+    const how = ENDS[it.what][it.end ?? 'open'] ?? it.end;
+    const text = !it.forced ? how : it.stopped ? `${how}, force-released` : 'force-released';
+    const from = (it.began_earlier ? 'before ' : '') + clock(it.from);
+    const small = it.to ? `${from} – ${it.stopped_earlier ? 'before ' : ''}${clock(it.to)}` : `since ${from}`;
+    return {key: `${it.what} ${it.owner} ${it.from}`, text: `${it.who}: ${text}`, small, kind: it.end ?? ''};
+  }));
+}
+
+// ---- a force-release
+
+let victim = null; // whom the dialog is about
+const underWay = new Set(); // the bodies of the requests that have no answer yet
+
+/** @param {Record<string, any>} lock @param {Record<string, any>} holder */
+function ask(lock, holder) {
+  victim = {body: JSON.stringify({name: lock.name, owner: holder.owner}), name: nameOf(lock)};
+  set(by('whose'), `${holder.who} holds ${victim.name}.`);
+  drawDialog('');
+  by('sure').showModal();
+}
+
+/** @param {string} answer */
+function drawDialog(answer) {
+  const isBusy = underWay.has(victim.body);
+  by('end').disabled = isBusy;
+  set(by('cancel'), isBusy ? 'Close' : 'Cancel');
+  set(by('answer'), isBusy ? 'The holder is being asked to stop. This cannot be cancelled.' : answer);
+}
+
+/** Returns why the lock was not force-released, or else null. @param {string} body */
+async function forceRelease(body) {
+  try {
+    const headers = {'X-Leasehold-Secret': encodeURIComponent(by('secret').value)};
+    const answer = await fetch('api/end', {method: 'POST', headers, body});
+    if (answer.status === 401) return 'The secret is wrong.';
+    const {ended, error} = await answer.json();
+    return error ?? (ended ? null : 'It no longer holds the lock.');
+  } catch {
+    return 'No answer came, so the lock may or may not be released.';
+  }
+}
+
+by('sure').querySelector('form').onsubmit = async submit => {
+  submit.preventDefault();
+  const {body, name} = victim;
+  underWay.add(body);
+  drawDialog('');
+  const failure = await forceRelease(body);
+  underWay.delete(body);
+  if (!by('sure').open || victim.body !== body) {
+    set(by('outcome').firstElementChild, failure ? `Force-release of ${name}: ${failure}` : `Force-released ${name}.`);
+    by('outcome').hidden = false;
+  } else if (failure) {
+    drawDialog(failure);
+  } else {
+    by('sure').close();
+  }
+};
+
+// ---- events
+
+by('cancel').onclick = () => by('sure').close();
+by('close').onclick = () => choose(null);
+by('outcome').lastElementChild.onclick = () => {
+  by('outcome').hidden = true;
+};
+document.onkeydown = key => {
+  const types = key.target.matches('input, select');
+  if (key.key === '/' && !types) {
+    key.preventDefault();
+    by('find').focus();
+  } else if (key.key === 'Escape' && chosen !== null && !by('sure').open) {
+    choose(null);
+  }
+};
+setInterval(() => detail && timeline(detail), 1000);
+// By then jobs.js has run.
+document.addEventListener('DOMContentLoaded', () => {
+  // It also fires when somebody changes the address.
+  window.onpopstate = followAddress;
+  followAddress();
+});
