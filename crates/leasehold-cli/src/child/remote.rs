@@ -235,3 +235,43 @@ fn cannot_start(error: io::Error) -> Problem {
     Problem::usage(format!("cannot start the guard process: {error}"))
         .hint("the system may be out of processes or memory")
 }
+
+#[cfg(test)]
+mod tests {
+    use leasehold::LockRequest;
+
+    use super::*;
+    use crate::{child::OnLost, exit::Scheme, output::Format};
+
+    /// Nothing blocks between the grant and the event, so only a paused process gets there.
+    #[tokio::test]
+    async fn a_lease_that_is_lost_before_its_event_is_never_held() {
+        let client = Client::connect("memory:").await.unwrap();
+        let lease = client.acquire(&LockRequest::new(["job"])).await.unwrap();
+        let owner = lease.guards()[0].owner().as_str();
+        client.force_release("job", owner).await.unwrap();
+        lease.lost().await;
+        let (sentinel, _orders) = Sentinel::without_process().unwrap();
+        let mut remote = Remote {
+            sentinel,
+            answer: oneshot::channel().1,
+            was_granted: Arc::default(),
+            told: Vec::new(),
+            loss: None,
+            store: "memory:".into(),
+        };
+        let options = Options {
+            grace: Duration::ZERO,
+            on_lost: OnLost::Warn,
+            max_hold: None,
+            daemons_stay: false,
+            is_detached: false,
+            format: Format::Text,
+            quiet: true,
+        };
+        let (lock, mut signals) = ((&client, &lease, "job"), Signals::install().unwrap());
+        let result = remote.run(lock, options, &mut signals).await;
+        assert!(!remote.was_granted());
+        assert_eq!(result.unwrap_err().exit(Scheme::Run), Exit::LOST);
+    }
+}

@@ -63,6 +63,19 @@ impl Sentinel {
         })
     }
 
+    /// One whose orders go to the returned socket instead of a process.
+    #[cfg(test)]
+    pub(super) fn without_process() -> io::Result<(Self, UnixStream)> {
+        let (orders, theirs) = UnixStream::pair()?;
+        orders.set_nonblocking(true)?;
+        let sentinel = Self {
+            orders,
+            told: None,
+            deaths: unix::signal(SignalKind::child())?,
+        };
+        Ok((sentinel, theirs))
+    }
+
     /// Returns when it may have exited, so that [`Sentinel::plan`] replaces it.
     pub(super) async fn exited(&mut self) {
         self.deaths.recv().await;
