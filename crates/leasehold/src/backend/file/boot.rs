@@ -48,9 +48,12 @@ pub(super) fn begin(
     let is_same_start = start.abs_diff(started) <= SAME_START_MS;
     let mut counter = Counter::new(u64::try_from(token).unwrap_or(0));
     if known != boot {
-        void_what_ended(transaction, place, clock.now(), last_used, is_same_start)?;
-        let shift = start.saturating_sub(started).saturating_mul(1_000_000);
-        carry_over_holds(transaction, shift, clock.now()).map_err(explain)?;
+        let now = clock.now();
+        void_what_ended(transaction, place, now, last_used, is_same_start)?;
+        let by_wall = start.saturating_sub(started).saturating_mul(1_000_000);
+        // Whatever the wall clock says, it is not earlier now than at the store's last use.
+        let least = last_used.map_or(i64::MIN, |last| nanos(last) - nanos(now));
+        carry_over_holds(transaction, by_wall.max(least), now).map_err(explain)?;
         // The last commits may be lost, and fencing tokens with them.
         counter.skip_forgotten(wall);
     }
@@ -106,10 +109,10 @@ fn void_what_ended(
     )))
 }
 
-/// Moves the minimum holds to the clock of this run, which began `shift` ns later by the wall clock.
-/// If the wall clock has gone back, a hold lasts at most its full length from `now`.
+/// Moves the minimum holds to the clock of this run, which began `shift` ns later. A hold lasts at
+/// most its full length from `now`.
 fn carry_over_holds(transaction: &Connection, shift: i64, now: Instant) -> rusqlite::Result<()> {
-    let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+    let now = nanos(now);
     let sql = "UPDATE holders SET
                    hold_until_ns = hold_until_ns - max(?1, granted_ns - ?2),
                    expires_ns = hold_until_ns - max(?1, granted_ns - ?2),
@@ -118,6 +121,10 @@ fn carry_over_holds(transaction: &Connection, shift: i64, now: Instant) -> rusql
     transaction.execute(sql, [shift, now])?;
     let sql = "DELETE FROM holders WHERE kept AND hold_until_ns <= ?";
     transaction.execute(sql, [now]).map(drop)
+}
+
+fn nanos(time: Instant) -> i64 {
+    i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
 fn judge(offsets: &str) -> Result<(), Failure> {

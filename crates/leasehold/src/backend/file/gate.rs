@@ -92,6 +92,17 @@ impl Gate {
 }
 
 impl Pass<'_> {
+    /// Replaces the time of an earlier run of the machine, once the store was taken over from it.
+    /// Otherwise the next restart would take that time off the minimum holds again.
+    pub(super) fn forget_earlier_boot(&self) -> Result<(), Failure> {
+        let (gate, now) = (self.0, self.0.clock.now());
+        if gate.last_used.is_none_or(|last| last <= now) {
+            return Ok(());
+        }
+        self.write(&gate.id, now)?;
+        (gate.file.sync_data()).map_err(|error| failure::io("write", &gate.place.gate, error))
+    }
+
     /// Tries `attempt` again while another program keeps the database locked, for as long as
     /// `is_wanted`; nothing when it is not wanted any more.
     ///
@@ -120,16 +131,13 @@ impl Pass<'_> {
     }
 
     fn note(&self, who: &str) -> Result<(), Failure> {
-        let Gate {
-            file,
-            place,
-            clock,
-            last_used,
-            ..
-        } = self.0;
-        let now = clock.now();
-        let shown = last_used.map_or(now, |last| last.max(now));
-        let line = format!("{who:>10} {:>20}\n", shown.as_nanos());
+        let now = self.0.clock.now();
+        self.write(who, self.0.last_used.map_or(now, |last| last.max(now)))
+    }
+
+    fn write(&self, who: &str, when: Instant) -> Result<(), Failure> {
+        let Gate { file, place, .. } = self.0;
+        let line = format!("{who:>10} {:>20}\n", when.as_nanos());
         file.write_all_at(line.as_bytes(), 0)
             .map_err(|error| failure::io("write", &place.gate, error))
     }

@@ -95,7 +95,8 @@ fn open(
     let notifications = Batch::begin(transaction, path, &config.clock, own, sessions, &boot)
         .and_then(|mut batch| {
             batch.sweep()?;
-            batch.commit()
+            let notifications = batch.commit()?;
+            pass.forget_earlier_boot().map(|()| notifications)
         })
         .inspect_err(|_| notifier.close())?;
     drop(pass);

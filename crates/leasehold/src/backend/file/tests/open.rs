@@ -227,6 +227,34 @@ async fn a_minimum_hold_survives_a_restart_by_the_wall_clock() {
     }
 }
 
+/// Without a hardware clock, each boot begins at the same time of day.
+#[tokio::test]
+async fn a_minimum_hold_runs_down_over_restarts_although_the_wall_clock_is_behind() {
+    let home = Home::new();
+    // For how many hours each run of the machine writes to the store, and what is left at its start.
+    for (boot, (hours, left)) in [(4, 0), (0, 6), (3, 6), (0, 3)].into_iter().enumerate() {
+        let clock = Clock::virtual_time();
+        let peer = Peer::open(booted(&home, &boot.to_string(), &clock)).await;
+        let holder = peer.status("job").await.holders.pop();
+        let seconds = holder.map_or(0, |it| it.remaining.unwrap().as_secs());
+        assert!(seconds.abs_diff(left * 3600) < 600, "{boot}: {seconds}");
+        if boot == 0 {
+            let name = Name::new("job").unwrap();
+            let mut request = Request::new(name, peer.owner(), Mode::Exclusive, Ttl::DEFAULT);
+            request.min_hold = Some(AN_HOUR * 10);
+            peer.file.acquire(&request).await.unwrap();
+        }
+        if hours > 0 {
+            clock.leap(AN_HOUR * hours);
+            peer.take("other").await;
+        }
+        drop(peer);
+        let sql = "UPDATE meta SET booted_utc_ms = booted_utc_ms + 60000";
+        let database = Connection::open(home.path()).unwrap();
+        database.execute(sql, []).unwrap();
+    }
+}
+
 /// The first to come may go again before it has put the store in order.
 #[tokio::test]
 async fn a_restart_is_noticed_by_the_second_to_come_too() {
