@@ -1,7 +1,10 @@
 //! Refuses a client that would ignore the variables with which the CLI names its locks and tokens.
 
 use crate::{
-    backend::common::address::{Parts, options},
+    backend::common::{
+        address::{Parts, options},
+        prefix,
+    },
     error::{Error, ErrorKind, Result},
 };
 
@@ -28,9 +31,11 @@ impl Variables {
         let parts = Parts::of(url);
         let default = match parts.store() {
             "memory" => return Ok(()),
-            "redis" | "rediss" | "valkey" | "valkeys" | "unix" | "redlock" | "redlocks" => "lock:",
-            "etcd" | "etcds" => "lock/",
-            "zookeeper" | "zookeepers" => "/locks",
+            "redis" | "rediss" | "valkey" | "valkeys" | "unix" | "redlock" | "redlocks" => {
+                prefix::REDIS
+            }
+            "etcd" | "etcds" => prefix::ETCD,
+            "zookeeper" | "zookeepers" => prefix::ZOOKEEPER,
             _ => "",
         };
         let has_own_prefix = options(parts.query).any(|(key, _)| key == "prefix");

@@ -37,7 +37,10 @@ pub(crate) use self::{
 #[doc(hidden)]
 pub use self::{
     common::{
-        activity::Activity, address::store_of, files::read_secret, prefix::check_prefix_variable,
+        activity::Activity,
+        address::store_of,
+        files::read_secret,
+        prefix::{PREFIX_IS_EMPTY, check_prefix_variable},
     },
     failure::Cause,
     hand_off::HandOff,

@@ -11,7 +11,7 @@ use std::{
 
 use leasehold::{
     Client, Ttl,
-    backend::{Cause, store_of},
+    backend::{Cause, PREFIX_IS_EMPTY, store_of},
 };
 use nix::unistd::{User, geteuid};
 
@@ -161,6 +161,10 @@ impl Settings {
     pub(super) fn program(&self) -> io::Result<Command> {
         let mut command = Command::new(os::program()?);
         command.arg0("leasehold").envs(&self.variables);
+        // Only `--prefix ''` leaves it empty. The commands' own calls would take that for a slip.
+        if self.get(env::PREFIX).is_some_and(|it| it.is_empty()) {
+            command.env(PREFIX_IS_EMPTY, "1");
+        }
         Ok(command)
     }
 

@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, fs};
 
 use leasehold_testkit::on_deployments;
 
+use leasehold_testkit::servers::RedisServer;
+
 use super::{FILE, ask, due_now, import, job, write};
 use crate::kit::Store;
 
@@ -176,5 +178,26 @@ fn two_files(store: &Store) {
             run(app, &format!(" --namespace {app}")),
             (format!("{app}\n"), false)
         );
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
+fn an_empty_prefix_reaches_the_calls_of_a_command_and_of_the_failure_hook() {
+    let server = RedisServer::start();
+    let with_own_prefix = Store::at(&format!("{}?prefix=other:", server.url()));
+    let stores = [Store::new(), Store::at(&server.url()), with_own_prefix];
+    for (index, store) in stores.iter().enumerate() {
+        let acquire = |name| format!("{} acquire {name}{index}", env!("CARGO_BIN_EXE_leasehold"));
+        let hook = format!("LEASEHOLD_ON_FAILURE={} --ttl 1h\n", acquire("hook"));
+        let own_url = format!("{} --ttl 1h --url '{}'", acquire("own"), store.url());
+        let command = format!("{} --ttl 1h; {own_url}; exit 3", acquire("inner"));
+        write(store, &(hook + &job("a", "@yearly", &command)));
+        let said = ask(store, "--prefix= crontab run --now a");
+        assert_eq!(said.code(), 3, "{said:?}");
+        for name in ["inner", "own", "hook"] {
+            let status = store.ask(["--prefix=", "status", &format!("{name}{index}")]);
+            assert_eq!(status.code(), 0, "{status:?} {said:?}");
+        }
     }
 }

@@ -1,7 +1,17 @@
-//! Refuses a prefix that a script or a settings file has spoilt, because it would select other locks.
+//! The stores' default prefixes, and the refusal of one that a script or a settings file has spoilt,
+//! because it would select other locks.
 
 use super::address::trimmed;
 use crate::backend::Failure;
+
+/// The default on Redis and Redlock.
+pub(crate) const REDIS: &str = "lock:";
+pub(crate) const ETCD: &str = "lock/";
+pub(crate) const ZOOKEEPER: &str = "/locks";
+
+/// Set by a crontab's runner for its commands, if `--prefix ''` has emptied `LEASEHOLD_PREFIX`.
+#[doc(hidden)]
+pub const PREFIX_IS_EMPTY: &str = "LEASEHOLD_PREFIX_IS_EMPTY";
 
 /// Refuses white space, quotes or a byte-order mark around `prefix`, which `source` has set.
 pub(crate) fn check(source: &str, prefix: &str) -> Result<(), Failure> {
@@ -20,7 +30,7 @@ pub(crate) fn check(source: &str, prefix: &str) -> Result<(), Failure> {
 ///
 /// It is empty, as an unset variable leaves it, or has white space or quotes around it.
 pub fn check_prefix_variable(value: &str) -> Result<(), Failure> {
-    if value.is_empty() {
+    if value.is_empty() && std::env::var_os(PREFIX_IS_EMPTY).is_none() {
         return Err(Failure::invalid("LEASEHOLD_PREFIX is set and empty").with_hint(
             "set it to the prefix, or unset it; for an empty prefix, also add ?prefix= to the URL",
         ));

@@ -2,6 +2,8 @@
 
 use leasehold_core::{Name, Owner};
 
+use crate::backend::common::prefix;
+
 /// What every key begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Prefix(String);
@@ -26,7 +28,7 @@ impl Prefix {
 
 impl Default for Prefix {
     fn default() -> Self {
-        Self("lock/".into())
+        Self(prefix::ETCD.into())
     }
 }
 

@@ -6,6 +6,7 @@ use leasehold_core::{ClientId, Name};
 
 use self::Companion::{Fence, Held, Notes, Queue, Waiters};
 use super::cluster::slot;
+use crate::backend::common::prefix;
 
 /// What every key and every channel of this backend begins with, so that access rules need only
 /// one pattern. May be empty.
@@ -94,7 +95,7 @@ impl Prefix {
 
 impl Default for Prefix {
     fn default() -> Self {
-        Self("lock:".into())
+        Self(prefix::REDIS.into())
     }
 }
 

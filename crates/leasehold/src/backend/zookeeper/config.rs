@@ -7,6 +7,7 @@ use crate::backend::{
     Failure,
     common::{
         password::Password,
+        prefix,
         setters::{config, setters},
         tls::Tls,
         url::{Url, decoded, malformed, show},
@@ -38,7 +39,7 @@ config! {
 
 impl Config {
     /// The default of [`Config::with_prefix`]: `/locks`.
-    pub const PREFIX: &'static str = "/locks";
+    pub const PREFIX: &'static str = prefix::ZOOKEEPER;
     /// The default of [`Config::with_session_timeout`]: 40 s, the most that a server allows unless
     /// it is told otherwise.
     pub const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
