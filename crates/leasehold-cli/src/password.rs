@@ -5,7 +5,7 @@ use std::path::Path;
 use leasehold::{Error, backend::read_secret};
 
 pub(crate) use self::{
-    argument::hide_url,
+    argument::{hide_url, is_in},
     runner::{ARGUMENT, Runner, serve},
 };
 use crate::exit::Problem;

@@ -1,7 +1,8 @@
 //! Keeps the password of `--url` out of the process list, which every user can read.
 //!
 //! The program starts again with the password masked in its arguments, and gets the whole URL in a
-//! variable that no command inherits.
+//! variable that no command inherits. It cannot change the arguments of a parent such as `sudo`, so
+//! it refuses to run under one that shows the URL.
 
 use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
 
@@ -9,12 +10,14 @@ use leasehold::backend::without_password;
 
 use crate::{cli::Global, env, exit::Problem, os};
 
+const REMEDY: &str = "remove it from the URL, and give --password-file PATH";
+
 /// Replaces this process if its `arguments` show a password. In the new process, it restores the URL
 /// in `global`. It must be called before any thread starts.
 ///
 /// # Errors
 ///
-/// The program cannot start again.
+/// An ancestor shows the password too, or the program cannot start again.
 pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<(), Problem> {
     if let Some(url) = env::get(env::URL_OPTION) {
         // SAFETY: this is the only thread.
@@ -29,6 +32,15 @@ pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<()
     let Some(url) = global.url.as_ref().filter(|_| masked != arguments) else {
         return Ok(());
     };
+    let mut ancestors = os::processes::ancestors().into_iter();
+    let shows_url = |(_, line): &(u32, Vec<String>)| line.iter().any(|it| it.contains(&**url));
+    if let Some((pid, _)) = ancestors.find(shows_url).filter(|_| is_in(url)) {
+        let message = format!(
+            "every user can read the password in --url, because the calling process {pid} has it \
+             in its own arguments"
+        );
+        return Err(Problem::usage(message).hint(REMEDY));
+    }
     // By its real path, which gives the process its name.
     let error = match os::program().and_then(std::fs::canonicalize) {
         Ok(program) => Command::new(program)
@@ -39,7 +51,13 @@ pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<()
         Err(error) => error,
     };
     let message = format!("cannot hide the password in --url from other users: {error}");
-    Err(Problem::usage(message).hint("use LEASEHOLD_URL or --password-file"))
+    Err(Problem::usage(message).hint(REMEDY))
+}
+
+/// Whether `url` has a password. A user without one is masked too, but is no secret.
+pub(crate) fn is_in(url: &str) -> bool {
+    let shown = without_password(url);
+    shown.contains(":***") || shown.contains("=***")
 }
 
 /// The arguments after `--` are the command's own.

@@ -1,6 +1,6 @@
 //! Passwords from a file or a command, which change while a job runs.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use leasehold_testkit::{platform::require_linux, servers::RedisServer};
 use nix::{
@@ -78,6 +78,32 @@ fn a_password_in_the_url_option_stays_neither_in_the_process_list_nor_in_the_env
             .arg(crontab),
     );
     assert_eq!(said.code(), 0, "{said:?}");
+}
+
+#[test]
+fn a_password_in_the_url_option_is_refused_if_a_parent_keeps_showing_it() {
+    require_linux();
+    let (server, store) = start();
+    rotate(&server, &store, "s3cret");
+    let url = format!("redis://locks:s3cret@{}", server.address());
+    let in_shell = |options: &str| {
+        let cli = env!("CARGO_BIN_EXE_leasehold");
+        let script = format!("{cli} {options} run job -- echo ran; exit $?");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).env("URL", &url);
+        finish(shell.current_dir(store.path()))
+    };
+    let said = in_shell(&format!("--url {url}"));
+    assert_eq!((said.code(), &*said.stdout), (125, ""), "{said:?}");
+    assert!(
+        said.stderr.contains("--password-file") && !said.stderr.contains("s3cret"),
+        "{said:?}"
+    );
+    let remedy = format!("--url {} --password-file password", store.url());
+    for options in [&remedy, "--url $URL"] {
+        let said = in_shell(options);
+        assert_eq!((said.code(), &*said.stdout), (0, "ran\n"), "{said:?}");
+    }
 }
 
 #[test]
