@@ -5,7 +5,7 @@ use std::{
     process::{self, ExitCode},
 };
 
-use leasehold::{Error, ErrorKind};
+use leasehold::{Error, ErrorKind, JobRun};
 use rustix::process::{Resource, Rlimit, WaitStatus, getrlimit, setrlimit};
 use signal_hook::low_level::emulate_default_handler;
 
@@ -34,7 +34,7 @@ impl Exit {
     /// `run`: others held the lock, or competed for it, for the whole wait.
     pub(crate) const BUSY: Self = Self::Code(124);
     /// `run`: wrong usage or configuration; the command was not started.
-    pub(crate) const USAGE: Self = Self::Code(125);
+    pub(crate) const USAGE: Self = Self::Code(JobRun::INVALID_STATUS);
     /// `run`: the command was found and cannot be executed.
     pub(crate) const NOT_EXECUTABLE: Self = Self::Code(126);
     /// `run`: there is no such command.

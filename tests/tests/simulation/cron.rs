@@ -26,6 +26,7 @@ mod outages;
 mod overlap;
 mod pauses;
 mod skips;
+mod stalls;
 mod verdicts;
 mod year;
 

@@ -141,15 +141,14 @@ impl Found {
             record = client.job(name).await?;
         }
         // A record with a period is from before the line's conversion, and shows no pause.
-        if let Some(job) = record.take_if(|it| line.is_none() || it.cron.is_some()) {
+        if let Some(mut job) = record.take_if(|it| line.is_none() || it.cron.is_some()) {
+            if let Some((line, modified)) = line {
+                expect_new_schedule(&mut job, line, modified, client).await?;
+            }
             found.jobs.push(job);
             return Ok(found);
         }
-        let pause = match client.last_job_pause(name).await {
-            Err(error) if error.is_retryable() => return Err(error),
-            // A monitor may be allowed to read only the records.
-            pause => pause.unwrap_or_default(),
-        };
+        let pause = last_pause(name, client).await?;
         let (now, until) = (time::now(), pause.as_ref().map(|it| it.until));
         if let Some(pause) = pause.filter(|it| now < it.until) {
             found.paused.push((name.into(), pause));
@@ -208,6 +207,33 @@ impl Found {
         object.insert("pending".into(), pending.collect());
         object.insert("damaged".into(), json!(self.damaged));
         object
+    }
+}
+
+/// A record knows only the schedule of its last run. If `line` has had another since its file was
+/// `modified`, the job is due by that too, so that a runner with the old file fails the check.
+async fn expect_new_schedule(
+    job: &mut JobRecord,
+    line: &CrontabJob,
+    modified: SystemTime,
+    client: &Client,
+) -> Result<(), Error> {
+    // It is empty if the record has no room for it.
+    if (job.cron.as_ref()).is_none_or(|it| it.is_empty() || *it == line.cron.to_string()) {
+        return Ok(());
+    }
+    let paused_until = last_pause(&line.name, client).await?.map(|it| it.until);
+    let excused = [Some(job.last_run.started_at), job.last_skip, paused_until];
+    let since = excused.into_iter().flatten().fold(modified, Ord::max);
+    job.due_at = job.due_at.min(line.cron.next_after(since)?.at);
+    Ok(())
+}
+
+async fn last_pause(name: &str, client: &Client) -> Result<Option<JobPause>, Error> {
+    match client.last_job_pause(name).await {
+        Err(error) if error.is_retryable() => Err(error),
+        // A monitor may be allowed to read only the records.
+        found => Ok(found.unwrap_or_default()),
     }
 }
 

@@ -1,18 +1,18 @@
 //! Fails a cron job's call that is skipped by mistake, and would be skipped again every time.
 
-use super::{cron::Occurrence, markers::Marker, notes::MAX_ROLLOUT, occurrence::Call};
+use super::{
+    cron::Occurrence, markers::Marker, notes::MAX_ROLLOUT, occurrence::Call, record::JobRun,
+};
 use crate::{
     backend::common::warnings,
     error::{Error, ErrorKind, Result},
 };
 
-/// The CLI's exit status for an invalid configuration.
-const INVALID: i32 = 125;
-
 const RENAME: &str = "rename the job in one crontab, or import each with its own --namespace";
 
 impl Call<'_> {
-    /// Fails if the scheduler seems to use the host's time zone, and nobody has run `occurrence`.
+    /// Fails if the scheduler seems to use the host's time zone, and nobody has run `occurrence` or
+    /// skipped it on purpose.
     pub(super) async fn check_zone(&self, occurrence: &Occurrence) -> Result<()> {
         let (client, name) = (&self.job.terms.client, self.job.terms.name());
         let Some(zone) = self.cron.host_zone_of_late_call(client.clock().wall()) else {
@@ -21,13 +21,15 @@ impl Call<'_> {
         let is_lost = async || {
             let markers = self.read_markers().await;
             markers.is_ok_and(|all| all.iter().all(|it| it.occurrence < occurrence.at))
+                && !self.is_on_record(occurrence).await
         };
         if !is_lost().await {
             return Ok(());
         }
         if self.job.record {
             let plan = async { Ok(is_lost().await.then(|| self.plan(occurrence, false))) };
-            let _ = client.record_unstarted(name, plan, Some(INVALID)).await;
+            let status = Some(JobRun::INVALID_STATUS.into());
+            let _ = client.record_unstarted(name, plan, status).await;
         }
         let message = format!(
             "the job has not run: its schedule is in {}, but this call came at the scheduled time \
@@ -40,6 +42,16 @@ impl Call<'_> {
                 "give the job its scheduler's time zone; if you call it every minute, it will run \
                  at its next occurrence",
             ))
+    }
+
+    /// Whether the record shows a skip of `occurrence`, or its run by a host that uses a period.
+    /// Neither leaves a marker.
+    async fn is_on_record(&self, occurrence: &Occurrence) -> bool {
+        let Ok(Some(record)) = self.job.terms.client.job(self.job.terms.name()).await else {
+            return false;
+        };
+        let run = (!record.last_run.unstarted).then_some(record.last_run.started_at);
+        run.max(record.last_skip) >= Some(occurrence.at - occurrence.skew)
     }
 
     /// Fails if the `markers` of another crontab line's command keep skipping this one. At first,

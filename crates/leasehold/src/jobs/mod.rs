@@ -14,6 +14,7 @@
 //! | What does a run's ending mean? | the core's `run` decides; `state` and `channel` pass that on |
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
 //! | And those that run without the lock? | `overlap` |
+//! | Do hung runs or skips keep it from its work? | `stall` |
 //! | Which entries does a record keep? | `pruning` |
 //! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
@@ -75,6 +76,7 @@ mod retention;
 mod review;
 mod run;
 mod skip;
+mod stall;
 mod state;
 #[cfg(feature = "cron")]
 mod verdict;

@@ -15,7 +15,7 @@ use super::{
 /// How long a miss fails the check, so that a monitor which polls can see it.
 const MISS_ALERT: Duration = Duration::from_secs(15 * 60).saturating_add(CLOCK_TOLERANCE);
 
-/// Two commands share a name for longer than this only by mistake, and not in a rollout.
+/// Two commands or schedules share a name for longer than this only by mistake, and not in a rollout.
 pub(super) const MAX_ROLLOUT: Duration = Duration::from_secs(3600);
 
 /// How many other schedules or commands a record keeps, for each kind of note.
@@ -93,6 +93,13 @@ impl<'a> Entries<'a> {
         schedules.sort();
         schedules.dedup();
         schedules
+    }
+
+    /// Whether two schedules have competed for the job's name for longer than a rollout takes.
+    pub(super) fn has_lasting_conflict(&self, now: Duration) -> bool {
+        let current = self.noted(Note::Conflict).filter(|it| it.is_expected(now));
+        let mut starts = current.filter_map(|it| Some((it.entry.since?, it.entry.plan.start)));
+        starts.any(|(first, last)| last > first + MAX_ROLLOUT)
     }
 
     /// The notes about two commands whose next call may still come, each with its `pair` and `first`.

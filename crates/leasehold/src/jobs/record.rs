@@ -45,7 +45,8 @@ pub struct JobRecord {
     pub overlapping_run: Option<JobRun>,
     /// When the next run should start: at the next occurrence, or one period after the last run, or
     /// two for an unaligned job. A manual run does not shift an aligned schedule. Paused
-    /// occurrences are not due.
+    /// occurrences are not due. Skipped and overlapping ones move it on, unless a run has overrun by
+    /// an hour, or other holders have made the job skip for a day.
     pub due_at: SystemTime,
     /// How late a run may be before the job [is overdue](Self::is_overdue). Unless the job
     /// [sets it](crate::OncePer::with_overdue_after), it is the deadline plus the tolerated skew of a
@@ -63,11 +64,14 @@ pub struct JobRecord {
     /// The pause that was in effect when the record was read.
     pub pause: Option<JobPause>,
     /// Other cron schedules that are in use under this name, in the form of [`cron`](Self::cron):
-    /// untrusted text. Runs are then lost or doubled.
+    /// untrusted text. Runs are then lost or doubled, which [fails the check](Self::has_missed) once
+    /// it has lasted for over an hour.
     pub conflicting_schedules: Vec<String>,
     /// Whether two crontab lines with different commands have shared this name for over an hour, so
     /// that each occurrence runs only one of them.
     pub command_conflict: bool,
+    /// Two schedules have been in use for over an hour.
+    has_lasting_conflict: bool,
     /// How late the job was at the end of its longest recent miss.
     recent_gap: Option<Duration>,
     /// An allowance that was set explicitly.
@@ -150,10 +154,11 @@ impl JobRecord {
 
     /// Whether a run has noticed [missed occurrences](Self::last_miss) in the last 15 minutes. A
     /// gap within an explicit [allowance](crate::OncePer::with_overdue_after) does not count. A
-    /// [conflict of commands](Self::command_conflict) does, because one of them misses each occurrence.
+    /// [conflict of commands](Self::command_conflict) does, because one of them misses each occurrence,
+    /// and so does a lasting [conflict of schedules](Self::conflicting_schedules).
     #[must_use]
     pub fn has_missed(&self) -> bool {
-        self.recent_gap > self.tolerated_gap || self.command_conflict
+        self.recent_gap > self.tolerated_gap || self.command_conflict || self.has_lasting_conflict
     }
 
     /// Replaces the job's own allowance, for [`is_overdue`](Self::is_overdue) and
@@ -167,6 +172,13 @@ impl JobRecord {
     pub fn listed_name(job: &str) -> Cow<'_, str> {
         wire::abbreviate(job)
     }
+}
+
+impl JobRun {
+    /// The [`status`](Self::status) of a call that has failed for its configuration. The CLI exits
+    /// with it.
+    #[doc(hidden)]
+    pub const INVALID_STATUS: u8 = 125;
 }
 
 impl JobOutcome {
@@ -259,6 +271,8 @@ impl<'a> Entries<'a> {
         let (period, least_grace) = (plan.period, (plan.period / 2).min(Duration::from_secs(60)));
         let skip = self.skip_after(scheduled);
         let last_call = skip.unwrap_or(scheduled);
+        let next = due(last_call, last, now).max(self.postponed_to(last_call));
+        let stalled = self.stalled_since(scheduled, now);
         let gap = self.recent_gap(now);
         let has_failed = |it: &&Stored<'_>| !it.entry.kind.is_success();
         let failure = finished.filter(has_failed);
@@ -273,7 +287,7 @@ impl<'a> Entries<'a> {
             last_success: success.map(|it| self.run(it, now)),
             last_failure: self.failures(now).next().map(|it| self.run(it, now)),
             overlapping_run: self.overlapping_run(now).map(|it| self.run(it, now)),
-            due_at: UNIX_EPOCH + due(last_call, last, now).max(self.postponed_to(last_call)),
+            due_at: UNIX_EPOCH + stalled.map_or(next, |it| it.min(next)),
             grace: last_call
                 .entry
                 .plan
@@ -286,6 +300,7 @@ impl<'a> Entries<'a> {
                 .filter(|_| plan.cron.is_some()),
             conflicting_schedules: self.conflicts(scheduled, now),
             command_conflict: self.has_command_conflict(now),
+            has_lasting_conflict: self.has_lasting_conflict(now),
             recent_gap: gap.map(|it| it.1),
             tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),
         })
@@ -452,7 +467,7 @@ fn has_expired(heartbeat: &Holder, started: &Stored<'_>, now: Duration) -> bool 
 }
 
 /// When the run after `last` should start, on the schedule of `scheduled`.
-fn due(scheduled: &Stored<'_>, last: &Stored<'_>, now: Duration) -> Duration {
+pub(super) fn due(scheduled: &Stored<'_>, last: &Stored<'_>, now: Duration) -> Duration {
     let (plan, start) = (&scheduled.entry.plan, scheduled.start(now));
     if plan.cron.is_some() {
         return start + plan.period;

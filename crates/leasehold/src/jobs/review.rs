@@ -3,6 +3,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use leasehold_core::FencingToken;
+
 use super::{
     cron::{Cron, MAX_SKEW, Occurrence, span},
     markers::Marker,
@@ -128,7 +130,7 @@ impl Review {
             return Ok(());
         }
         is_conflict.then(warn);
-        add(writer, [Entry::new(note, other.token, plan)]).await
+        add(writer, [entries.rivalry(note, other.token, plan)]).await
     }
 
     /// Notes that only the markers of another command have skipped a call of `command` with `plan`.
@@ -185,7 +187,7 @@ impl Review {
         };
         Some(Entry {
             elapsed: (run.plan.start + run.elapsed).saturating_sub(plan.start),
-            ..Entry::new(Kind::Note(note), *token, plan.clone())
+            ..entries.rivalry(Kind::Note(note), *token, plan.clone())
         })
     }
 
@@ -254,6 +256,20 @@ impl Review {
         let schedule = schedule?;
         let is_equal = schedule.digest? == wire::digest(&self.cron.to_string());
         Some(is_equal || self.cron.agrees_with(&schedule.text, from))
+    }
+}
+
+impl Entries<'_> {
+    /// The note that another schedule has followed a call with `plan`. A conflict continues that of
+    /// an earlier call on the same schedule, whose note stays only while the next call is expected.
+    fn rivalry(&self, kind: Kind, token: FencingToken, plan: Plan) -> Entry {
+        let conflicts = self.noted(Note::Conflict).map(|it| &it.entry);
+        let earlier = conflicts.filter(|it| it.plan.cron == plan.cron);
+        let since = earlier.filter_map(|it| it.since).fold(plan.start, Ord::min);
+        Entry {
+            since: (kind == Kind::Note(Note::Conflict)).then_some(since),
+            ..Entry::new(kind, token, plan)
+        }
     }
 }
 

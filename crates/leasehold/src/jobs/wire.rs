@@ -111,6 +111,8 @@ pub(super) struct Entry {
     pub(super) hold: Option<Duration>,
     /// What an [exited](Note::Exited) command has left running.
     pub(super) descendants: Option<String>,
+    /// The start of the first call in an unbroken series of [conflicts](Note::Conflict).
+    pub(super) since: Option<Duration>,
     /// Who has [paused](Note::Paused) the job.
     pub(super) user: Option<String>,
 }
@@ -205,6 +207,7 @@ impl Entry {
             overlaps: false,
             hold: None,
             descendants: None,
+            since: None,
             user: None,
         }
     }
@@ -263,6 +266,7 @@ impl Entry {
         if let Kind::Note(Note::Contested { pair, first }) = self.kind {
             text += &format!(",commands={pair:08x},first={}", time(first));
         }
+        text.extend(self.since.map(|since| format!(",since={}", time(since))));
         text.extend(self.user.as_ref().map(|user| format!(",user={user}")));
         text.extend(plan.unaligned.then_some(",unaligned"));
         // In the stored format, a cron job's manual run has the flag `now`.
@@ -337,6 +341,7 @@ impl Entry {
                 "working" | "overlapping" | "completed" | "crashed"
             ),
             hold: number("hold=").map(|it| Duration::from_secs(it).min(Ttl::MAX_HOLD)),
+            since: time("since="),
             user: value("user=").map(String::from),
             descendants: value("for=").map(|it| it.replace(';', ",")),
         })
