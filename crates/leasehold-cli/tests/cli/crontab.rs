@@ -95,17 +95,17 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     let store = &Store::new();
     let original = "HOME=/\n\n# Nightly\n30 2\t* * *  cd /srv && ./backup.sh | gzip\n\
         @reboot /bin/warm\n0 * * * * flock -n /run/idx.lock ./index\n\
-        5 * * * * flock /run/idx.lock ./index --all &";
+        5 * * * * flock /run/idx.lock ./index --all | grep -v ok";
     let expected = "CRON_TZ=UTC\nHOME=/\n\n# Nightly\n# leasehold: backup\n\
         30 2\t* * *  cd /srv && ./backup.sh | gzip\n# @reboot /bin/warm\n\
         # leasehold: index --also idx-lock\n0 * * * * flock -n /run/idx.lock ./index\n\
-        # leasehold: index-2 --also idx-lock\n5 * * * * flock /run/idx.lock ./index --all &";
+        # leasehold: index-2 --also idx-lock\n5 * * * * flock /run/idx.lock ./index --all | grep -v ok";
     let said = import(store, original, "");
     assert_eq!((said.code(), &*said.stdout), (0, expected), "{said:?}");
     for note in [
         ":7: @reboot",
         ":9: flock",
-        ":11: the job lasts until its background",
+        ":11: the command ends in grep",
         "log rotation",
         "remove the old lines",
     ] {
@@ -293,4 +293,23 @@ fn a_new_job_whose_first_run_is_blocked_is_described_as_due() {
     ] {
         assert!(said.stdout.contains(line), "{said:?}");
     }
+}
+
+#[test]
+#[ignore = "deep: waits for the next minute"]
+fn a_new_schedule_that_no_runner_follows_fails_the_check() {
+    let store = &Store::new();
+    let check = || ask(store, "jobs --check --overdue-after 1s --crontab");
+    write(store, &job("a", "@yearly", "true"));
+    assert_eq!(ask(store, "crontab run --now a").code(), 0);
+    write(store, &job("a", "@monthly", "true"));
+    assert_eq!(check().code(), 0);
+    write(store, &job("a", "* * * * *", "true"));
+    let due = (seconds() / 60 + 1) * 60;
+    thread::sleep(Duration::from_secs(due + 2 - seconds()));
+    let said = check();
+    assert!(
+        said.code() == 1 && said.stdout.contains("overdue"),
+        "{said:?}"
+    );
 }

@@ -275,14 +275,6 @@ impl Advice {
                         keep only the command";
             self.note(job, "the command calls leasehold", hint);
         }
-        if !overlaps && shell::ends_in_background(command) {
-            let hint = "remove the &, start a daemon with setsid, or add --allow-overlap";
-            self.note(
-                job,
-                "the job lasts until its background process has ended",
-                hint,
-            );
-        }
         if let Some(framework) = shell::dispatcher(command)
             && !overlaps
             && shell::lock_wrapper(command).is_none()
@@ -293,7 +285,8 @@ impl Advice {
         }
         if shell::ends_in_filter(command) {
             let message = "the command ends in grep, so the job fails whenever that prints nothing";
-            self.note(job, message, "remove the filter, or append || true");
+            let hint = "remove the filter, because || true would hide the command's failures too";
+            self.note(job, message, hint);
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Lines that the runner accepts, but whose jobs can then succeed without doing their work, or fail
 //! without an alert. They fail `import`, `check` and `jobs --check --crontab`.
 
+use std::fs;
+
 use super::{
-    file::{Crontab, Finding, Variable},
+    file::{Crontab, Finding, Job, Variable},
     shell,
 };
 use crate::{env, output::escape};
@@ -37,15 +39,38 @@ pub(super) fn find(crontab: &Crontab) -> Vec<Finding> {
             "move them after the job's name",
         ));
     }
-    for job in &crontab.jobs {
-        if shell::tests_hostname(&String::from_utf8_lossy(&job.command)) {
-            let message =
-                "the command tests the host's name, so it does nothing when another host runs it";
-            let hint = "remove the test, or move the line to that host's own crontab";
-            found.push(Finding::new(job.line, message, hint));
-        }
-    }
+    found.extend(crontab.jobs.iter().flat_map(|it| in_command(it, crontab)));
     found.sort_by_key(|it| it.line);
+    found
+}
+
+fn in_command(job: &Job, crontab: &Crontab) -> Vec<Finding> {
+    let (command, mut found) = (&String::from_utf8_lossy(&job.command), Vec::new());
+    if shell::tests_hostname(command) {
+        let message =
+            "the command tests the host's name, so it does nothing when another host runs it";
+        let hint = "remove the test, or move the line to that host's own crontab";
+        found.push(Finding::new(job.line, message, hint));
+    }
+    if shell::ends_in_background(command) {
+        let message = "the command ends in &, so the job succeeds whatever becomes of its work";
+        let hint = "remove the &, and add --allow-overlap if runs may overlap; start a daemon \
+                    with setsid";
+        found.push(Finding::new(job.line, message, hint));
+    }
+    if shell::has_password_in_url(command) {
+        let message = "the command has a password in --url, which leasehold refuses, because \
+                       every user could read it";
+        let hint = "remove it from the URL, and give --password-file PATH";
+        found.push(Finding::new(job.line, message, hint));
+    }
+    let is_dash = || fs::canonicalize(crontab.shell_of(job)).is_ok_and(|it| it.ends_with("dash"));
+    if shell::redirects_both_streams(command) && is_dash() {
+        let message = "on this host the shell is dash, which takes &> for &, so the job \
+                       succeeds whatever becomes of its work";
+        let hint = "write >FILE 2>&1, or set SHELL=/bin/bash";
+        found.push(Finding::new(job.line, message, hint));
+    }
     found
 }
 

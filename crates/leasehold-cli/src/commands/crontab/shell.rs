@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use crate::password;
+
 /// They prepare or test something, so a later command says more about the job.
 const PRELIMINARIES: [&str; 14] = [
     ".", "[", "[[", "cd", "command", "echo", "export", "for", "if", "set", "sleep", "source",
@@ -142,6 +144,16 @@ pub(super) fn calls_leasehold(command: &str) -> bool {
         .any(|it| matches!(it, ["leasehold", "run" | "crontab"]))
 }
 
+/// Whether `command` spells out a password in Leasehold's `--url`.
+pub(super) fn has_password_in_url(command: &str) -> bool {
+    let command = command.replace("--url=", "--url ");
+    let own = words(&command).skip_while(|it| basename(it) != "leasehold");
+    let own = Vec::from_iter(own.take_while(|it| *it != "--"));
+    let is_secret = |url: &str| !url.contains('$') && password::is_in(url);
+    own.windows(2)
+        .any(|it| it[0] == "--url" && is_secret(it[1]))
+}
+
 pub(super) fn is_builtin(word: &str) -> bool {
     PRELIMINARIES.contains(&word) || BUILTINS.contains(&word)
 }
@@ -216,6 +228,11 @@ pub(super) fn apparent_lock_file(command: &str) -> Option<&str> {
 pub(super) fn ends_in_background(command: &str) -> bool {
     let rest = command.trim_end().strip_suffix('&');
     rest.is_some_and(|it| !it.ends_with('\\')) && !words(command).any(|it| basename(it) == "setsid")
+}
+
+/// Whether `command` redirects with `&>`, which not every shell knows.
+pub(super) fn redirects_both_streams(command: &str) -> bool {
+    without_quoted(command).replace("&&", ";").contains("&>")
 }
 
 /// The lock files that `find` sees in several of `commands`, each with the keys of these commands.

@@ -55,7 +55,7 @@ const DOUBTFUL: [(&str, i32, &str); 21] = [
         0,
         "only on its own host",
     ),
-    ("@daily /bin/a secret &", 0, "background process"),
+    ("@daily /bin/a secret &", 1, "remove the &"),
     (
         "@daily /bin/leasehold run a -- secret",
         0,
@@ -102,7 +102,7 @@ LEASEHOLD_DEBUG=1
 # leasehold: second --also index
 @daily /bin/flock /index /bin/b
 # leasehold: dispatcher --allow-overlap
-* * * * * /bin/php artisan schedule:run &
+* * * * * /bin/php artisan schedule:run
 PATH=bin
 @daily daemon --name a /bin/a
 SHELL=/bin/bash

@@ -71,7 +71,10 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
 #[test]
 fn the_json_reference_has_every_field_of_a_job_and_of_check() {
     let store = &Store::new();
-    write(store, &(job("a", "@daily", "true &") + "@daily unnamed"));
+    write(
+        store,
+        &(job("a", "@daily", "true | grep a") + "@daily unnamed"),
+    );
     ask(store, "crontab run --now a");
     let (check, jobs) = (
         ask(store, "crontab check --json").json(),

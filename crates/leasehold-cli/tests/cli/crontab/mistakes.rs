@@ -1,5 +1,7 @@
 //! Lines that run, but whose success would mean nothing.
 
+use std::{fs, os::unix::fs::symlink};
+
 use super::{ask, due_now, import, job, write};
 use crate::kit::Store;
 
@@ -11,6 +13,12 @@ fn a_line_that_hides_undone_work_still_runs_but_fails_import_and_both_checks() {
         ("MAILTO=ops\n", "echo ran", "ignores MAILTO"),
         ("PATH=$PATH:/opt/bin\n", "echo ran", "expands no variable"),
         ("A=/srv\nB=${A}/log\n", "echo ran", "value of B"),
+        ("", "echo ran; false &", "whatever becomes of its work"),
+        (
+            "",
+            "echo ran || leasehold --url=redis://:pw@h list",
+            "password in --url",
+        ),
         ("# --max-hold 2h\n", "echo ran", "second comment line"),
     ] {
         let store = &Store::new();
@@ -41,6 +49,30 @@ fn lines_that_only_resemble_those_pass() {
     for check in ["crontab check", "jobs --check --crontab"] {
         let said = ask(store, check);
         assert_eq!((said.code(), &*said.stderr), (0, ""));
+    }
+}
+
+#[test]
+fn a_redirection_that_only_bash_knows_fails_the_check_under_dash() {
+    let store = &Store::new();
+    // Only the names count, and `check` runs no shell outside the system's folders.
+    for shell in ["dash", "bash"] {
+        fs::write(store.path().join(shell), "").unwrap();
+        symlink(shell, store.path().join(format!("is-{shell}"))).unwrap();
+    }
+    for (shell, command, status) in [
+        ("dash", "./a &> /dev/null", 1),
+        ("dash", "./a &>>log", 1),
+        ("dash", "./a >log 2>&1 && bash -c './b &> log'", 0),
+        ("bash", "./a &> /dev/null", 0),
+    ] {
+        let shell = format!("SHELL={}/is-{shell}\n", store.path().display());
+        write(store, &(shell + &job("a", "@yearly", command)));
+        for check in ["crontab check", "jobs --check --crontab"] {
+            let said = ask(store, check);
+            let outcome = (said.code(), said.stderr.contains(">FILE 2>&1"));
+            assert_eq!(outcome, (status, status == 1), "{command}: {said:?}");
+        }
     }
 }
 

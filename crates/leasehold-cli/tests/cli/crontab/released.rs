@@ -31,7 +31,7 @@ fn imported_again(text: &str, options: &str) -> String {
 /// `file` with the corrections that `check` asks for. The shell rejects the `%` under cron too.
 fn corrected(file: &str) -> String {
     let file = file.replace("$(hostname)", "$ROLE").replace("+%F", "+\\%F");
-    format!("HOME=/\n{file}")
+    format!("HOME=/\n{}", file.replace(" &\n", "\n"))
 }
 
 #[test]
