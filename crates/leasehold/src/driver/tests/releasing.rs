@@ -216,16 +216,24 @@ async fn a_release_is_tried_for_as_long_as_an_unanswered_extension_may_last() {
 #[tokio::test(start_paused = true)]
 async fn a_release_is_retried_for_as_long_as_its_crash_hold_lasts() {
     const MINUTE: Duration = Duration::from_secs(60);
-    let memory = Memory::new();
-    let (shaky, holder) = on_a_bad_line(&memory);
-    let mut request = LockRequest::new(["job"]);
-    (request.confirm_expiry, request.crash_hold) = (true, Some(10 * MINUTE));
-    let guard = holder.acquire(&request).await.expect("free");
-    shaky.break_off("job");
-    guard.release().await.expect_err("not sent");
-    sleep(5 * MINUTE).await;
-    let next = client(&memory).lock("job").with_wait(MINUTE);
-    assert!(next.try_acquire().await.expect("answered").is_none());
-    shaky.break_off("other names");
-    let _next = next.acquire().await.expect("free before the hold ends");
+    // Without its reply, only the request says how long the store keeps the lock.
+    for is_reply_lost in [false, true] {
+        let memory = Memory::new();
+        let (shaky, holder) = on_a_bad_line(&memory);
+        let mut request = LockRequest::new(["job"]);
+        (request.confirm_expiry, request.crash_hold) = (true, Some(10 * MINUTE));
+        shaky.break_off("job");
+        if is_reply_lost {
+            (0..1000).for_each(|_| shaky.plan(Call::Acquire, InjectedFault::Cut));
+            holder.acquire(&request).await.expect_err("no reply");
+        } else {
+            let guard = holder.acquire(&request).await.expect("free");
+            guard.release().await.expect_err("not sent");
+        }
+        sleep(5 * MINUTE).await;
+        let next = client(&memory).lock("job").with_wait(MINUTE);
+        assert!(next.try_acquire().await.expect("answered").is_none());
+        shaky.break_off("other names");
+        let _next = next.acquire().await.expect("free before the hold ends");
+    }
 }
