@@ -82,3 +82,52 @@ fn serve_needs_at_most_three_times_the_memory_of_list() {
     eprintln!("list: {listed} KiB, serve: {served} KiB");
     assert!(served <= 3 * listed);
 }
+
+#[test]
+fn a_kubeconfig_with_too_many_aliases_or_levels_is_refused() {
+    let store = Store::new();
+    let file = store.path().join("kubeconfig");
+    let chain = |links: usize, link: &dyn Fn(String) -> String| {
+        let line = |it| format!("n{}: &n{0} {}\n", it + 1, link(format!("*n{it}")));
+        format!("n0: &n0 x\n{}", String::from_iter((0..links).map(line)))
+    };
+    for (text, reason) in [
+        (
+            chain(6, &|it| format!("[{}]", vec![it; 10].join(","))),
+            "more than 16 MiB",
+        ),
+        (chain(100, &|it| format!("[{it}]")), "more than 64 levels"),
+        (
+            format!("a:\n{}x", "- ".repeat(50_000)),
+            "more than 64 levels",
+        ),
+        (
+            chain(3, &|it| format!("[{it}, {it}]")),
+            "no current-context",
+        ),
+    ] {
+        fs::write(&file, text).unwrap();
+        let url = format!("kubernetes://default?kubeconfig={}", file.display());
+        let said = store.ask(["--url", &url, "status", "x"]);
+        assert!(said.code() == 2 && said.stderr.contains(reason), "{said:?}");
+    }
+}
+
+#[test]
+fn a_cron_expression_may_list_every_value_but_has_a_limit() {
+    let schedule = |cron: &str| Store::new().ask(["schedule", cron, "--timezone", "UTC"]);
+    let list = |first, last| Vec::from_iter((first..=last).map(|it: u8| it.to_string())).join(",");
+    let fields = [
+        list(0, 59),
+        list(0, 23),
+        list(1, 31),
+        list(1, 12),
+        list(0, 6),
+    ];
+    assert_eq!(schedule(&fields.join(" ")).code(), 0);
+    let said = schedule(&format!("{}1 * * * *", "1,".repeat(600)));
+    assert!(
+        said.code() == 2 && said.stderr.contains("longer than 1024 bytes"),
+        "{said:?}"
+    );
+}

@@ -248,10 +248,8 @@ impl Kubeconfig {
 
     fn load(&self, paths: &[PathBuf]) -> Result<Self, Failure> {
         let load = |path: &PathBuf| {
-            let document = yaml::parse(&self.files.read(path)?).map_err(|error| {
-                let line = error.marker().line();
-                invalid(format!("{path:?} is not valid YAML near line {line}"))
-            })?;
+            let document = yaml::parse(&self.files.read(path)?);
+            let document = document.map_err(|reason| invalid(format!("{path:?} {reason}")))?;
             Ok((path.clone(), document))
         };
         Ok(Self {

@@ -11,6 +11,9 @@ const FIVE_FIELDS: &str = "give minute, hour, day of month, month and weekday, a
 const QUARTZ_WEEKDAYS: &str = "Quartz and AWS count weekdays from Sunday = 1, but cron from \
                                Sunday = 0, so write names such as mon-fri";
 
+/// An expression that lists every value of every field has about 400 bytes.
+const MAX_LENGTH: usize = 1024;
+
 struct Field {
     name: &'static str,
     first: usize,
@@ -42,6 +45,10 @@ const FIELDS: [Field; 5] = [
 
 pub(super) fn parse(fields: &[&str]) -> Result<croner::Cron> {
     let expression = fields.join(" ");
+    if expression.len() > MAX_LENGTH {
+        let message = format!("the cron expression is longer than {MAX_LENGTH} bytes");
+        return Err(invalid(message, "use ranges and steps, as in 0-30/5"));
+    }
     let refuse = |reason: &str, hint: &str| {
         let message = format!("invalid cron expression {expression:?}: {reason}");
         Err(invalid(message, hint))
