@@ -93,6 +93,12 @@ export class Client implements AsyncDisposable {
     return parseRecords(await settle(ready(this.#native).jobs(text(prefix, 'the prefix')), signal))
   }
 
+  /** Reports whether the job `name` has a record and is healthy. Unlike `jobs`, it scans nothing. */
+  async isJobHealthy(name: string, options?: Abortable, ...extra: never[]): Promise<boolean> {
+    const signal = signalOf(options, extra)
+    return (await settle(ready(this.#native).isJobHealthy(lockName(name)), signal)) === 'true'
+  }
+
   /** Describes a leader election. */
   election(name: string, ...extra: never[]): Election {
     if (extra.length > 0) throw new TypeError('pass the options to candidate()')

@@ -212,6 +212,11 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
+    pub fn is_job_healthy(&self, name: String) -> Key {
+        self.1.add(self.0.is_job_healthy(name))
+    }
+
+    #[napi(catch_unwind)]
     pub fn list(&self, prefix: String) -> Key {
         self.1.add(self.0.list(prefix))
     }

@@ -166,6 +166,10 @@ impl Client {
         New(Call(self.0.jobs(prefix)))
     }
 
+    fn is_job_healthy(&self, name: String) -> New<Call> {
+        New(Call(self.0.is_job_healthy(name)))
+    }
+
     fn list(&self, prefix: String) -> New<Call> {
         New(Call(self.0.list(prefix)))
     }

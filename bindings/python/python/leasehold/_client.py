@@ -142,6 +142,14 @@ class Client:
         """See `jobs`."""
         return to_records(await wait_async(self._ready().jobs(string(prefix, "the prefix"))))
 
+    def is_job_healthy(self, name: str) -> bool:
+        """Report whether the job `name` has a record and is healthy. Unlike `jobs`, it scans nothing."""
+        return bool(wait(self._ready().is_job_healthy(_name(name))) == "true")
+
+    async def is_job_healthy_async(self, name: str) -> bool:
+        """See `is_job_healthy`."""
+        return bool(await wait_async(self._ready().is_job_healthy(_name(name))) == "true")
+
     def election(self, name: str) -> Election:
         """Describe a leader election."""
         return Election(self._connection, _name(name))
