@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryStreamExt, future::join_all};
 use leasehold::{Client, Error, Holder, HolderKind};
 
 use crate::{
-    concurrent::in_order,
+    concurrent::{AT_ONCE, in_order},
     duration,
     output::{Level, lock},
     time::CLOCK,
@@ -119,15 +119,18 @@ async fn force(
     holders: &[&Holder],
     ended: &mut (dyn FnMut(&Holder) + Send),
 ) -> Result<(), Error> {
-    let mut results = in_order(
-        holders
-            .iter()
-            .map(|it| client.force_release(name, &it.value)),
-    );
-    for holder in holders {
-        if results.try_next().await? == Some(true) {
-            ended(holder);
+    // Each batch runs to its end, so that a failure hides no hold that has ended.
+    for batch in holders.chunks(AT_ONCE) {
+        let calls = Vec::from_iter(batch.iter().map(|it| client.force_release(name, &it.value)));
+        let mut outcome = Ok(());
+        for (holder, result) in batch.iter().zip(join_all(calls).await) {
+            match result {
+                Ok(true) => ended(holder),
+                Ok(false) => {}
+                Err(error) => outcome = Err(error),
+            }
         }
+        outcome?;
     }
     Ok(())
 }

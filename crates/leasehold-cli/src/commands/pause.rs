@@ -102,7 +102,7 @@ async fn change_all<'a, F: Future<Output = Result<Option<Report<'a>>, Problem>> 
 ) -> Changes<'a> {
     let mut reports = Vec::new();
     let mut unchanged = Vec::new();
-    let (mut outage, mut has_errors, mut was_unanswered) = (None, false, false);
+    let (mut outage, mut has_errors, mut was_silent) = (None, false, false);
     // A change is not cancel safe, so each batch runs to its end.
     for batch in names.chunks(AT_ONCE) {
         if outage.is_some() {
@@ -112,11 +112,13 @@ async fn change_all<'a, F: Future<Output = Result<Option<Report<'a>>, Problem>> 
         let changes = Vec::from_iter(batch.iter().map(|it| change(it)));
         let results = join_all(changes).await;
         // One lost reply is no outage, but a store that hangs would cost a timeout for each batch.
-        let is_repeat = std::mem::take(&mut was_unanswered);
+        let is_silent = (results.iter()).all(|it| {
+            it.as_ref()
+                .is_err_and(|it| it.kind() == ErrorKind::Ambiguous)
+        });
+        let is_repeat = std::mem::replace(&mut was_silent, is_silent) && is_silent;
         for (name, result) in batch.iter().zip(results) {
             let kind = result.as_ref().err().map(Problem::kind);
-            let is_unanswered = kind == Some(ErrorKind::Ambiguous);
-            was_unanswered |= is_unanswered;
             match result {
                 Ok(Some(report)) => {
                     reports.push(report);
@@ -126,9 +128,7 @@ async fn change_all<'a, F: Future<Output = Result<Option<Report<'a>>, Problem>> 
                     Level::Note,
                     format!("{} is not paused in {store}", word(name)),
                 ),
-                Err(problem)
-                    if kind == Some(ErrorKind::Unavailable) || is_unanswered && is_repeat =>
-                {
+                Err(problem) if kind == Some(ErrorKind::Unavailable) || is_repeat => {
                     outage.get_or_insert(problem);
                 }
                 Err(problem) => {

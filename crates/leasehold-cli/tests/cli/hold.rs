@@ -140,7 +140,7 @@ fn a_huge_input_line_is_neither_stored_nor_taken_for_a_status() {
     let before = peak_memory(hold.pid());
     // Its start and its end each look like a status.
     hold.write(&format!("1{}2", " ".repeat(32 << 20)));
-    let growth = peak_memory(hold.pid()) - before;
+    let growth = peak_memory(hold.pid()).saturating_sub(before);
     assert!(growth < 16 << 10, "{growth} KiB");
     hold.write("7");
     hold.ends("released", 7);
