@@ -12,6 +12,7 @@ test('a failure and its retry are recorded only on request', async (locks) => {
   const [first, ...others] = await locks.jobs()
   assert.deepEqual([first.name, first.period, first.failed, others], ['job', 3_600_000, true, []])
   assert.deepEqual([first.lastRun.outcome, first.lastSuccess], ['failed', null])
+  assert.equal(await locks.isJobHealthy('job'), false)
   await job.run(() => until(async () => (await locks.jobs())[0].lastRun.outcome === 'running'))
   const [second] = await locks.jobs('j')
   assert.deepEqual([second.failed, second.lastSuccess], [false, second.lastRun])
@@ -24,6 +25,7 @@ test('a record has its verdicts and the allowance for a late run', unixOnly, asy
   await locks.oncePer('job', '1h', { record: true, overdueAfter: '2h' }).run(() => {})
   const [{ healthy, overdue, missed, lastMiss, lastRun }] = await locks.jobs()
   assert.deepEqual([healthy, overdue, missed, lastMiss], [true, false, false, null])
+  assert.deepEqual([await locks.isJobHealthy('job'), await locks.isJobHealthy('jo')], [true, false])
   assert.equal(lastRun.detached, false)
   const store = [
     '--url',

@@ -32,6 +32,7 @@ class Cron(Case):
         self.assertEqual([job.run(occurrence), job.run(occurrence)], [at, None])
         self.assertEqual(self.locks.jobs()[0].due_at, at + timedelta(days=1))
         self.assertTrue(self.locks.jobs()[0].healthy)
+        self.assertEqual([self.locks.is_job_healthy(it) for it in ("job", "jo")], [True, False])
         self.assertEqual(job.run_now(occurrence), at)
         self.assertIsNone(self.locks.once_per("other", "1h").run_now(occurrence))
 
@@ -91,6 +92,7 @@ class Cron(Case):
         miss = leasehold.JobMiss(occurrences=2, last=at - timedelta(hours=1))
         self.assertEqual((record.missed, record.last_miss), (True, miss))
         self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
+        self.assertFalse(self.locks.is_job_healthy("job"))
 
     def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"

@@ -143,7 +143,7 @@ class Client:
         return to_records(await wait_async(self._ready().jobs(string(prefix, "the prefix"))))
 
     def is_job_healthy(self, name: str) -> bool:
-        """Report whether the job `name` has a record and is healthy. Unlike `jobs`, it scans nothing."""
+        """Report whether the job `name` has a healthy record, without a scan of the store."""
         return bool(wait(self._ready().is_job_healthy(_name(name))) == "true")
 
     async def is_job_healthy_async(self, name: str) -> bool:
