@@ -174,7 +174,9 @@ impl Epoch {
         if !identity.starts_with(&server.identity) || !stored.is_current(&identity, memory) {
             return Ok((stored.floor, Standing::Outdated));
         }
-        self.base.fetch_max(stored.base, SeqCst);
+        if self.base.fetch_max(stored.base, SeqCst) < stored.base && memory.is_known {
+            link.recheck();
+        }
         self.floor.fetch_max(stored.floor, SeqCst);
         self.is_known.store(true, SeqCst);
         Ok((stored.floor, Standing::Current))

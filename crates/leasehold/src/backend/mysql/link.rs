@@ -20,6 +20,7 @@ use crate::{
     backend::{
         Failure, Sent,
         hedge::{self, Context},
+        register::Listener,
     },
     error::ErrorKind,
 };
@@ -102,6 +103,15 @@ impl Link {
 
     pub(super) fn config(&self) -> &Config {
         &self.pool.config
+    }
+
+    /// From now on, `listener` hears of a new server and of each [`recheck`](Self::recheck).
+    pub(super) fn report_to(&self, listener: &Listener) {
+        self.pool.listener.get_or_init(|| listener.clone());
+    }
+
+    pub(super) fn recheck(&self) {
+        self.pool.recheck();
     }
 
     /// Waits until an idle client is used again.

@@ -8,7 +8,7 @@ use std::{
     mem,
     ops::ControlFlow::{Break, Continue},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::Duration,
@@ -28,7 +28,7 @@ use crate::{
         Failure,
         common::{dials::DialPermit, gate::Gate, stall, text::one_line},
         hedge::{self, Context, Latency},
-        register::catch_panic,
+        register::{Listener, catch_panic},
     },
     error::ErrorKind,
     task::spawn,
@@ -73,6 +73,8 @@ pub(super) struct Pool {
     /// The server of the newest connection. Connections to any other are closed, because a write
     /// succeeds only on the server that its reads came from.
     server: AtomicI64,
+    /// Any listener reaches all clients of the store.
+    pub(super) listener: OnceLock<Listener>,
     /// Threads that had not answered when their connection was closed.
     abandoned: Mutex<Vec<Thread>>,
 }
@@ -112,6 +114,7 @@ impl Pool {
             has_warned: AtomicBool::new(false),
             orphans: Semaphore::new(REPEATS),
             server: AtomicI64::new(0),
+            listener: OnceLock::new(),
             abandoned: Mutex::default(),
         }
     }
@@ -157,6 +160,11 @@ impl Pool {
             return Err(Failure::unavailable(message).with_hint(hint).into());
         }
         Ok(pooled)
+    }
+
+    /// Has every lease and wait checked, because the server may have lost them.
+    pub(super) fn recheck(&self) {
+        self.listener.get().inspect(|it| it.reconnected());
     }
 
     /// Closes the connections that are not in use.
@@ -359,7 +367,10 @@ impl Pool {
         match &opened {
             Ok(session) => {
                 permit.succeed();
-                self.server.store(session.server.salt, Ordering::Relaxed);
+                let salt = session.server.salt;
+                if ![0, salt].contains(&self.server.swap(salt, Ordering::Relaxed)) {
+                    self.recheck();
+                }
                 self.has_warned.store(false, Ordering::Relaxed);
             }
             Err(error) => self.warn_of_refusal(&error.failure),

@@ -366,6 +366,7 @@ impl Register for Table {
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {
+        self.link.report_to(&listener);
         self.notifications.listen(client, listener, &self.link);
     }
 }

@@ -134,6 +134,10 @@ impl Executor {
         Arc::clone(&self.sequence.bounds)
     }
 
+    pub(super) fn incarnation(&self) -> (i64, i64) {
+        self.sequence.incarnation()
+    }
+
     /// Readies a new connection. Returns whether the server itself answers, and not a proxy.
     pub(super) async fn start(&mut self, connection: &mut Connection) -> Result<bool, Failure> {
         self.composer = Composer::NEW;
@@ -185,11 +189,13 @@ impl Executor {
         };
         let begin = self.settings("LOCAL", false, self.longest_lock_wait());
         let followed = (self.sequence).follow_clock(connection, &self.config, privileges, &begin);
-        match followed.await {
-            // The table may be locked, or a restore under way, which fails if a client recreates it.
-            Err(error) if error.remedy != Remedy::Reconnect => Ok(()),
-            other => other,
-        }
+        tolerate(followed.await)
+    }
+
+    /// Changes the [`incarnation`](Self::incarnation) if another server answers.
+    pub(super) async fn ping(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        let checked = self.sequence.check(connection, &self.config).await;
+        tolerate(checked.map(drop))
     }
 
     /// Executes the first batch in one transaction, or splits it if the server refuses that.
@@ -395,6 +401,15 @@ impl Executor {
     /// leaves no backend waiting.
     fn longest_lock_wait(&self) -> u128 {
         (self.config.call_timeout.as_millis() * 3 / 5).clamp(1, 30_000)
+    }
+}
+
+/// A background query fails only with its connection. The table may be locked, or a restore under
+/// way, which fails if a client recreates it.
+fn tolerate(outcome: Result<(), Error>) -> Result<(), Error> {
+    match outcome {
+        Err(error) if error.remedy != Remedy::Reconnect => Ok(()),
+        other => other,
     }
 }
 

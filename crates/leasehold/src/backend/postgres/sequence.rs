@@ -65,10 +65,11 @@ pub(super) fn salted(schema: &str, version: impl Display) -> String {
     format!("({version} # {})", salt(schema))
 }
 
-/// The query for [`Sequence::observe`].
+/// The query for [`Sequence::observe`]. A server that has become read-only counts as another one.
 pub(super) fn status(schema: &str) -> String {
+    const READ_ONLY: &str = "current_setting('transaction_read_only')::bool::int4";
     let last = format!("coalesce(pg_sequence_last_value('{schema}.numbers'), 0)");
-    format!("SELECT {NOW}, {}, {last}", salt(schema))
+    format!("SELECT {NOW}, {} # {READ_ONLY}, {last}", salt(schema))
 }
 
 /// What the session tells the table.
@@ -94,6 +95,11 @@ pub(super) struct Sequence {
 impl Sequence {
     pub(super) fn floor(&self) -> i64 {
         self.bounds.floor.load(Relaxed)
+    }
+
+    /// Changes whenever the server may have lost a lock.
+    pub(super) fn incarnation(&self) -> (i64, i64) {
+        (self.salt, self.bounds.base.load(Relaxed))
     }
 
     /// A time that the server's clock has reached by the client's `instant`, allowing 1 % of drift.
@@ -134,6 +140,16 @@ impl Sequence {
         Ok(is_current)
     }
 
+    /// Asks for the [`status`], and [observes](Self::observe) it.
+    pub(super) async fn check(
+        &mut self,
+        connection: &mut Connection,
+        config: &Config,
+    ) -> Result<bool, Error> {
+        let rows = connection.query(&status(&config.schema)).await?;
+        Ok(self.observe(last(&rows)?, config.clock.now())?)
+    }
+
     /// Advances the sequence, in a transaction that starts with `begin`.
     pub(super) async fn catch_up(
         &mut self,
@@ -157,12 +173,9 @@ impl Sequence {
     ) -> Result<(), Error> {
         privileges.writes_table = false;
         let [lock, advance, _] = self.sql(config, privileges, TIMELINE);
-        let status = status(&config.schema);
-        for sql in [&status, &format!("{begin}{lock}{advance}{status}")] {
-            let rows = connection.query(sql).await?;
-            if !self.observe(last(&rows)?, config.clock.now())? {
-                break;
-            }
+        if self.check(connection, config).await? {
+            let sql = format!("{begin}{lock}{advance}{}", status(&config.schema));
+            self.observe(last(&connection.query(&sql).await?)?, config.clock.now())?;
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     backend::{
         Cause, ClientId, Failure,
+        common::activity::Demand,
         hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
@@ -34,6 +35,10 @@ const MOST: usize = 1000;
 /// How often the sequence is read and advanced, which renewals do not do. An idle client does it
 /// before its next statement instead.
 const HEARTBEAT: Duration = Duration::from_secs(30);
+
+/// After so long without a transaction, a client that holds a lock asks which server answers. A
+/// pooler hides a failover, and a dead server does not close its connections.
+const PING: Duration = Duration::from_secs(1);
 
 /// How long after a slow reply its callers get to add their next statements to the waiting batch.
 /// Otherwise a repeat that has queued up meanwhile would cost its original a whole round trip.
@@ -55,6 +60,7 @@ enum Query<'a> {
     Listen,
     Unlisten,
     Heartbeat,
+    Ping,
 }
 
 /// The task of a connection.
@@ -78,6 +84,7 @@ pub(super) struct Session {
     last_heartbeat: Instant,
     /// A heartbeat was due while the client was idle.
     owes_heartbeat: bool,
+    next_ping: Instant,
 }
 
 /// Where `client` is told of what concerns it.
@@ -94,6 +101,7 @@ impl Session {
         let mut session = Self {
             last_heartbeat: config.clock.now(),
             owes_heartbeat: false,
+            next_ping: config.clock.now().after(PING),
             id: config.random.bits(),
             executor: Executor::new(Arc::clone(&config)),
             config,
@@ -147,6 +155,11 @@ impl Session {
                 continue;
             };
             let is_probing = matches!(self.notify_probe, NotifyProbe::Probing(_));
+            let (incarnation, next_ping) = (self.executor.incarnation(), self.next_ping);
+            let ping_due = async {
+                clock.sleep_until(next_ping).await;
+                activity.until_active().await;
+            };
             let mut work = Work::default();
             let outcome = tokio::select! { biased;
                 order = self.inbox.next() => match order {
@@ -181,6 +194,7 @@ impl Session {
                         false => self.heartbeat(&mut connection).await,
                     }
                 }
+                () = ping_due => self.ping(&mut connection).await,
                 () = activity.until_expired() => Err(Lost),
                 () = activity.until_idle(), if self.is_listening && !is_probing => {
                     self.supervise(Query::Unlisten, &mut connection).await
@@ -192,6 +206,9 @@ impl Session {
                 self.hand_on(&heard);
             }
             if outcome.is_ok() {
+                if self.executor.incarnation() != incarnation {
+                    self.listeners.values().for_each(Listener::reconnected);
+                }
                 self.connection = Some(connection);
                 continue;
             }
@@ -227,6 +244,14 @@ impl Session {
         self.supervise(Query::Heartbeat, connection).await
     }
 
+    async fn ping(&mut self, connection: &mut Connection) -> Result<(), Lost> {
+        if self.config.activity.stake() == Demand::Holding {
+            self.supervise(Query::Ping, connection).await?;
+        }
+        self.next_ping = self.config.clock.now().after(PING);
+        Ok(())
+    }
+
     /// Runs `query` until it ends, or until another connection is ready to take over.
     async fn supervise(
         &mut self,
@@ -244,6 +269,7 @@ impl Session {
                     catch_panic(connection.pause_listening(&channels)).await
                 }
                 Query::Heartbeat => catch_panic(self.executor.heartbeat(connection)).await,
+                Query::Ping => catch_panic(self.executor.ping(connection)).await,
             };
             matches!(done, Ok(Ok(()))).then_some(()).ok_or(Lost)
         };
@@ -362,6 +388,7 @@ impl Session {
         work.batches.extend([reads, writes]);
         while work.has_next() {
             self.supervise(Query::Batch(work), connection).await?;
+            self.next_ping = self.config.clock.now().after(PING);
             let is_polling = self
                 .listeners
                 .values()

@@ -16,7 +16,11 @@ use super::{
     failure::{self, Error, Remedy},
     session::Order,
 };
-use crate::backend::{Failure, Sent, common::stall, hedge};
+use crate::backend::{
+    Failure, Sent,
+    common::{activity::Demand, stall},
+    hedge,
+};
 
 /// The orders that a session has not begun.
 pub(super) struct Inbox {
@@ -75,8 +79,8 @@ impl Inbox {
 }
 
 /// A server and a connection to take over from one whose query, `sent` then, is overdue. It is
-/// opened if others wait, or after half the call timeout: then it is ready for the withdrawal of a
-/// call that times out. `None` once the store is closed or idle.
+/// opened if others wait or a lock is held, or after half the call timeout: then it is ready for the
+/// withdrawal of a call that times out. `None` once the store is closed or idle.
 pub(super) async fn replacement(
     config: &Config,
     id: u64,
@@ -89,7 +93,10 @@ pub(super) async fn replacement(
     let inbox = Mutex::new(inbox);
     let probe = || async {
         let mut inbox = inbox.lock().await;
-        let due = sent.after(config.call_timeout / 2);
+        let due = match config.activity.stake() {
+            Demand::Holding => sent,
+            _ => sent.after(config.call_timeout / 2),
+        };
         while inbox.is_empty() && !inbox.is_closed() && clock.now() < due {
             pause(hedge::DELAY / 20).await;
         }
