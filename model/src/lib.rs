@@ -15,7 +15,8 @@
 //! - [`crash`] has a store that returns with older data. Holders that reconnect in its grace period
 //!   keep their locks, and nobody else gets them.
 //! - [`register`] has a store that only replaces values, and clients that do the rest, each by a
-//!   clock of its own. Two holders never both believe, and what a dead one held comes free.
+//!   clock of its own. Two holders never both believe, and what a dead one held comes free. A holder
+//!   reclaims its lease from a standby that lagged.
 //! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
 //!   commits. Fencing tokens rise.
 //! - [`claim`] does the same for its acquire in one round trip, with requests that arrive late.

@@ -3,7 +3,7 @@
 use leasehold_core::validity::Drift;
 
 use super::{Effort, Report, explore};
-use crate::register::{EXCLUSION, HandOff, Mutant, PROGRESS, Register};
+use crate::register::{EXCLUSION, HandOff, KEPT, Mutant, PROGRESS, Register};
 
 /// One-shot processes that try, a store with a clock, and one step of all clocks.
 const TRIES: Register = Register {
@@ -59,6 +59,15 @@ const REPEATS: Register = Register {
     ..Register::DESIGN
 };
 
+/// The first holds and renews or hands over, and the standby lacks any part of that.
+const FAILOVER: Register = Register {
+    fails_over: true,
+    claims: true,
+    calls: [2, 2],
+    horizon: 1,
+    ..Register::DESIGN
+};
+
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
     let mut models = vec![
@@ -68,6 +77,7 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("register: a hand-off within one process", LOCAL),
         ("register: a free name is claimed", CLAIMS),
         ("register: a repeat passes an unanswered write", REPEATS),
+        ("register: a standby that lags takes over", FAILOVER),
         ("register: clocks are set while processes try", TRIES),
         ("register: clocks are set under a minimum hold", JOBS),
     ];
@@ -80,6 +90,13 @@ pub fn hold(effort: Effort) -> Vec<Report> {
             min_hold: true,
             ..renews
         };
+        let repeats = Register {
+            repeats: true,
+            claims: false,
+            calls: [3, 2],
+            ..FAILOVER
+        };
+        models.push(("register: a failover among repeats", repeats));
         models.push(("register: a renewal under a minimum hold", job));
         models.push(("register: clocks are set, and the holder renews", renews));
     }
@@ -140,6 +157,21 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
             "clocks are set twice",
             Register { steps: 2, ..TRIES },
             EXCLUSION,
+        ),
+        (
+            "an acquire ignores the grace period",
+            broken(Mutant::GrantsInGrace, FAILOVER),
+            EXCLUSION,
+        ),
+        (
+            "a holder renews after the grace period",
+            broken(Mutant::EndsGraceEarly, FAILOVER),
+            EXCLUSION,
+        ),
+        (
+            "no lease is reclaimed",
+            broken(Mutant::NeverReclaims, FAILOVER),
+            KEPT,
         ),
         (
             "who watches forgets what it has seen",

@@ -186,6 +186,7 @@ impl Register {
     pub(super) fn answered(&self, state: &mut State, at: usize, sent: Instant, answer: &Answer) {
         let now = self.clock(state, at);
         let client = &mut state.clients[at];
+        let was_unconfirmed = client.unconfirmed.take().is_some();
         match (&mut client.stage, answer) {
             (Stage::Asking(_), Answer::Attempt(Attempt::Busy(_))) => client.stage = Stage::Idle,
             (Stage::Asking(acquisition), Answer::Attempt(answer)) => {
@@ -198,6 +199,7 @@ impl Register {
                 self.go_on(client, now, next);
             }
             (Stage::Holding(lease, _), Answer::Renewed(answer)) => {
+                state.stopped |= was_unconfirmed && !matches!(answer, Renewed::Renewed(_));
                 lease.renewed(now, sent, Outcome::Answered(*answer), 0);
             }
             (Stage::Over, Answer::Released(_)) => client.stage = Stage::Idle,

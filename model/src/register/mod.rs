@@ -12,9 +12,13 @@
 use leasehold_core::validity::Drift;
 use stateright::{Model, Property};
 
-pub use self::state::{Asked, Call, Cell, Client, FullGrant, Stage, State};
+pub use self::{
+    failover::Primary,
+    state::{Asked, Call, Cell, Client, FullGrant, Stage, State},
+};
 
 mod client;
+mod failover;
 mod rounds;
 mod state;
 mod store;
@@ -31,6 +35,9 @@ pub const EXCLUSION: &str = "validity never overlaps";
 /// Nobody is kept out by a lease that it has watched run out, or that clocks have called over
 /// twice.
 pub const PROGRESS: &str = "a lock that nobody renews comes free";
+
+/// The store never tells the holder of a valid lease that it has lost it.
+pub const KEPT: &str = "a punctual holder keeps its lock";
 
 /// What is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +60,12 @@ pub enum Mutant {
     ExtendsUnwritten,
     /// A renewal is answered from a hint, without a write.
     TrustsHints,
+    /// An acquire ignores the grace period.
+    GrantsInGrace,
+    /// No lease is written again.
+    NeverReclaims,
+    /// The grace period ends before a holder has renewed.
+    EndsGraceEarly,
 }
 
 /// How a waiter gets its full TTL.
@@ -91,6 +104,8 @@ pub struct Register {
     pub claims: bool,
     /// A renewal or release that follows an unanswered write is a repeat.
     pub repeats: bool,
+    /// A standby that lags takes over.
+    pub fails_over: bool,
     /// What is broken.
     pub mutant: Mutant,
 }
@@ -109,6 +124,7 @@ impl Register {
         hand_off: HandOff::Short,
         claims: false,
         repeats: false,
+        fails_over: false,
         mutant: Mutant::None,
     };
 }
@@ -120,6 +136,8 @@ pub enum Step {
     Tick,
     /// All clocks that can be set are set forward by an hour.
     Set,
+    /// The standby falls behind, or takes over, or its grace period ends.
+    Failover,
     /// A client reads the value and decides what becomes of it.
     Call(usize, Intent, InjectedFault),
     /// A client reads the value, and is stopped before it has looked at its clock.
@@ -168,6 +186,7 @@ impl Model for Register {
         if has_begun && state.now < self.horizon {
             steps.push(Step::Tick);
         }
+        steps.extend(self.failover_step(state));
         if has_begun && state.steps < self.steps {
             steps.push(Step::Set);
         }
@@ -209,6 +228,7 @@ impl Model for Register {
                 self.observe(&mut next);
             }
             Step::Set => next.steps += 1,
+            Step::Failover => next.advance_failover()?,
             Step::Call(at, intent, fault) => {
                 self.look(&mut next, at, intent)?;
                 self.decide(&mut next, at, fault)?;
@@ -230,6 +250,9 @@ impl Model for Register {
         vec![
             Property::always(EXCLUSION, |_: &Self, state: &State| state.holders() <= 1),
             Property::always(PROGRESS, |_: &Self, state: &State| !state.starved),
+            Property::always(KEPT, |model: &Self, state: &State| {
+                !(model.fails_over && state.stopped)
+            }),
             Property::sometimes("a claim is unanswered", |model: &Self, state: &State| {
                 !model.claims
                     || state.clients[0].name.claim_deadline.is_some()

@@ -11,7 +11,7 @@ use leasehold_core::{
 
 use super::{Asked, Call, FullGrant, HandOff, InjectedFault, Mutant, Register, State};
 
-/// The token that the store chooses for a claim. This model does not check tokens.
+/// The token that the store chooses for a claim. Only a reclaim needs a greater one.
 const TOKEN: u64 = 7;
 
 impl Register {
@@ -46,11 +46,15 @@ impl Register {
 
     /// The write or claim of `at` arrives, and so does the answer.
     pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
-        let Some(Call::Sent(asked, draft, full_grant)) = state.clients[at].call.take() else {
+        let Some(Call::Sent(asked, mut draft, full_grant)) = state.clients[at].call.take() else {
             return None;
         };
         let mut asked = Arc::unwrap_or_clone(asked);
         let round = &mut asked.round;
+        if self.fails_over && round.source() == Source::Assumed {
+            let token = TOKEN.max(state.last_token + 1);
+            draft = Arc::new(round.claim(token, self.clocks(state, at)));
+        }
         let Some(version) = self.replace(state, &draft) else {
             let winner = self.read(state, at, round.opens());
             let step = if round.source() == Source::Assumed {
@@ -93,7 +97,8 @@ impl Register {
             // The same call is explored again at a later tick.
             Step::Read { at: due, .. } if due > Some(self.clock(state, at)) => return None,
             Step::Read { opens, .. } => {
-                let known = self.read(state, at, opens);
+                let grace = self.grace(state, at, &asked.round.commands);
+                let known = self.read(state, at, opens || grace.is_some_and(|it| it.reclaims()));
                 let step = asked.round.read(&mut state.clients[at].name, known);
                 return self.perform(state, at, asked, step, fault);
             }
@@ -127,7 +132,8 @@ impl Register {
         asked: &mut Asked,
         known: Known<u64>,
     ) -> Step<u64> {
-        let clocks = self.clocks(state, at);
+        let mut clocks = self.clocks(state, at);
+        clocks.grace = self.grace(state, at, &asked.round.commands);
         let conditions = self.conditions(clocks.now);
         let round = &mut asked.round;
         // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
@@ -143,7 +149,8 @@ impl Register {
             Mutant::PromisesUnwritten => draft.before == draft.entry,
             _ => false,
         };
-        let step = round.apply(&mut state.clients[at].name, known, 0, &conditions, clocks);
+        let (base, name) = (state.base(), &mut state.clients[at].name);
+        let step = round.apply(name, known, base, &conditions, clocks);
         state.starved |= is_entitled && matches!(&step, Step::Write(it, _) if is_held(&it.before));
         match step {
             Step::Write(draft, _) if skips_write(&draft) => Step::Done(draft.answers),
@@ -227,6 +234,7 @@ impl Register {
             // No other write of anybody has it.
             write: u64::from(state.clients[at].calls) * 10 + at as u64,
             is_polled: false,
+            grace: None,
         }
     }
 }

@@ -8,7 +8,7 @@ use leasehold_core::{
     round::{NameState, Round},
 };
 
-use super::{CLIENTS, Intent, TICK};
+use super::{CLIENTS, Intent, Primary, TICK};
 
 /// What the store has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -105,6 +105,8 @@ pub struct Client {
     pub hint: Option<Arc<Known<u64>>>,
     /// What its own process has written for it.
     pub full_grant: Option<FullGrant>,
+    /// The token of a lease that only the former server has confirmed.
+    pub unconfirmed: Option<FencingToken>,
     /// How many calls it has begun.
     pub calls: u8,
     /// How many of them were attempts for this lock.
@@ -131,6 +133,12 @@ pub struct State {
     pub steps: u8,
     /// Somebody was kept out by a lease that was over.
     pub starved: bool,
+    /// A valid lease was refused its renewal after a failover.
+    pub stopped: bool,
+    /// Which server answers.
+    pub primary: Primary,
+    /// The greatest token that was written, in a model with a failover.
+    pub last_token: u64,
 }
 
 impl State {

@@ -7,7 +7,7 @@ use leasehold_core::{
     register::{Draft, Known, Moment, Value},
 };
 
-use super::{CLIENTS, Cell, HandOff, Mutant, Register, State};
+use super::{CLIENTS, Cell, HandOff, Mutant, Primary, Register, State};
 
 impl Register {
     /// What `at` reads; with `opens`, a name that is not there is made.
@@ -35,8 +35,8 @@ impl Register {
             version: Some(cell.version),
             value: Value::clone(&cell.value),
             age: Some(age),
-            // Fencing tokens are not looked at here.
-            floor: 6,
+            // Only a reclaim looks at fencing tokens here.
+            floor: state.last_token.max(6),
         }
     }
 
@@ -45,6 +45,13 @@ impl Register {
         let version = state.cell.as_ref().map(|it| it.version);
         if version != draft.seen && self.mutant != Mutant::IgnoresConditions {
             return None;
+        }
+        // A claim has no deadline left in a grace period, and nothing else creates a value.
+        if draft.seen.is_none() && matches!(state.primary, Primary::InGrace(_)) {
+            return None;
+        }
+        if self.fails_over {
+            state.last_token = state.last_token.max(draft.value.last_token);
         }
         let version = (!draft.entry.is_empty()).then_some(draft.value.write);
         let written = self.store_clock(state);

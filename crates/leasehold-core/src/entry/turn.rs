@@ -22,7 +22,7 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    pub(super) fn tell(&mut self, owner: &Owner, session: Option<&Arc<str>>, kind: NoticeKind) {
+    pub(crate) fn tell(&mut self, owner: &Owner, session: Option<&Arc<str>>, kind: NoticeKind) {
         self.notices.push(Notice {
             owner: owner.clone(),
             session: session.cloned(),

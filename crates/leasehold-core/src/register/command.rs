@@ -4,7 +4,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use crate::{
-    Attempt, Busy, Owner, Released, Renewal, Renewed, Request,
+    Attempt, Busy, Instant, Owner, Released, Renewal, Renewed, Request,
     entry::{Crowd, Entry, Turn, Waiter},
 };
 
@@ -45,6 +45,8 @@ pub enum Answer {
     Released(Released),
     /// Whether the holder was there.
     Found(bool),
+    /// Of an attempt that was not made, because a grace period lasts until then.
+    InGrace(Instant),
 }
 
 impl Command {
@@ -97,6 +99,19 @@ impl Command {
                 Answer::Renewed(Renewed::Renewed(_)),
             ) => Some(&it.owner),
             _ => None,
+        }
+    }
+
+    /// Whose lease or wait it is about.
+    #[must_use]
+    pub const fn owner(&self) -> Option<&Owner> {
+        match self {
+            Self::Acquire(it) => Some(&it.owner),
+            Self::Renew(it) | Self::Detach(it) | Self::Downgrade(it) | Self::Annotate(it, _) => {
+                Some(&it.owner)
+            }
+            Self::Release(owner, _) => Some(owner),
+            Self::Ask(_) | Self::Force(_) => None,
         }
     }
 

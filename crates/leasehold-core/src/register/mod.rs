@@ -22,6 +22,7 @@ use crate::{
 mod age;
 mod command;
 mod expiries;
+mod grace;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -30,6 +31,7 @@ use expiries::ObservedExpiries;
 
 pub use age::{Age, Moment};
 pub use command::{Answer, Command, Everyone};
+pub use grace::{Grace, GracePeriod};
 pub use value::{Stamp, Value, WRITTEN};
 
 /// What a store has for a name, as it was read.
@@ -70,6 +72,8 @@ pub struct LocalClocks {
     pub write: u64,
     /// Whether waiters ask so often that not every heartbeat is worth a write.
     pub is_polled: bool,
+    /// The store's grace period, if it is in one.
+    pub grace: Option<Grace>,
 }
 
 /// What is to take the place of a value, and what is told then.
@@ -199,25 +203,41 @@ impl<V: Clone + PartialEq> NameCache<V> {
             floor,
         } = known;
         let mut entry = before.clone();
-        let mut counter = Counter::new(value.last_token.max(floor)).with_base(base);
+        let grace = clocks.grace.as_ref();
+        let mut counter = match grace {
+            // It mints no token, and a counter above the base stands for a rival.
+            Some(_) => Counter::new(value.last_token),
+            None => Counter::new(value.last_token.max(floor)).with_base(base),
+        };
         let mut turn = Turn {
             now: clocks.now,
             // A store that gives no numbers of its own begins with the time, as all stores do.
-            wall_micros: if counter.last() == 0 {
+            wall_micros: if counter.last() == 0 && grace.is_none() {
                 clocks.moment.wall_micros
             } else {
                 0
             },
             counter: &mut counter,
-            crowd: &mut Everyone,
+            crowd: match grace {
+                Some(_) => &mut grace::Unserved,
+                None => &mut Everyone,
+            },
             notices: Vec::new(),
         };
+        // Even a release that leaves no trace is written, to defeat a reclaim that is under way.
+        let has_reclaimed = grace.is_some_and(|it| it.reclaim(base, &mut entry, &mut turn));
         let run = |command: &Command| {
+            if let (Some(grace), Command::Acquire(_)) = (grace, command) {
+                return Answer::InGrace(grace.end);
+            }
             let mut answer = command.run(&mut entry, &mut turn);
             command.record_promise(&mut answer, &before, &mut entry);
             answer
         };
         let mut answers: Vec<Answer> = commands.iter().map(run).collect();
+        if grace.is_some() {
+            grace::wake_first(&before, &entry, &mut turn);
+        }
         let notices = turn.notices;
         let pairs = commands.iter().zip(&answers);
         let is_grant = |it: &&Notice| matches!(it.kind, NoticeKind::Granted { .. });
@@ -229,7 +249,7 @@ impl<V: Clone + PartialEq> NameCache<V> {
         self.doubt = self.doubt.take().filter(|doubt| *doubt == version);
         // An empty value was made for a grant that did not come: it goes.
         let is_blank = version.is_some() && value == Value::default();
-        let has_notices = !promised.is_empty() || !notices.is_empty();
+        let has_notices = !promised.is_empty() || !notices.is_empty() || has_reclaimed;
         let is_same =
             before == entry || clocks.is_polled && is_much_like(&before, &entry, clocks.now);
         let mut next = value.next((&before, &entry), &promised, clocks.now, clocks.write);

@@ -11,28 +11,29 @@ use crate::{
 const TTL: Duration = Duration::from_secs(30);
 
 /// Two processes whose clocks show something else entirely.
-const HERE: Instant = Instant::from_nanos(1_000_000_000_000);
+pub(super) const HERE: Instant = Instant::from_nanos(1_000_000_000_000);
 const THERE: Instant = Instant::from_nanos(77_000_000_000_000);
 
-fn owner(number: u128) -> Owner {
+pub(super) fn owner(number: u128) -> Owner {
     Owner::new(number, &ClientId::new(1), "host", 1, &Label::default())
 }
 
-fn request(number: u128) -> Request {
+pub(super) fn request(number: u128) -> Request {
     let name = Name::new("x").expect("a name");
     Request::new(name, owner(number), Mode::Exclusive, Ttl::DEFAULT)
 }
 
-fn seconds(count: u64) -> Duration {
+pub(super) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-fn at(now: Instant, write: u64) -> LocalClocks {
+pub(super) fn at(now: Instant, write: u64) -> LocalClocks {
     LocalClocks {
         now,
         moment: Moment::default(),
         write,
         is_polled: false,
+        grace: None,
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) fn clocks() -> LocalClocks {
         moment: Moment::default(),
         write: 1,
         is_polled: false,
+        grace: None,
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) mod address;
 pub(crate) mod congestion;
 pub(crate) mod dials;
 pub(crate) mod duration;
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
+pub(crate) mod epoch;
 pub(crate) mod fetcher;
 pub(crate) mod files;
 pub(crate) mod gate;

@@ -96,7 +96,6 @@ impl Failure {
     }
 
     /// An acquire was not sent, because the store's grace period lasts until `end`.
-    #[cfg(feature = "redis")]
     pub(crate) fn in_grace(end: Instant) -> Self {
         let message = "the server has restarted or failed over, and grants no lock while the \
                        holders restore theirs";

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, Loss};
+use leasehold::Client;
 use leasehold_testkit::servers::{PgBouncer, PostgresServer};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{LONG, SOON, pool};
 use crate::common::{connect, cycle, hand_off, retry, until};
@@ -96,11 +96,11 @@ async fn fencing_tokens_rise_when_a_pooler_hides_the_failover() {
     assert!(next.fencing_token() > lost.fencing_token());
 }
 
-/// A standby that had fallen behind knows nothing of the last locks. Their holders are told, and
+/// A standby that had fallen behind knows nothing of the last locks. Their holders restore them, and
 /// whoever gets them next has a greater fencing token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: two servers"]
-async fn b20_a_lock_that_a_failover_forgets_is_lost_and_its_fencing_token_passed() {
+async fn b20_a_lock_that_a_failover_forgets_is_restored_and_its_fencing_token_passed() {
     let mut pair = Pair::start();
     let client = pair.client().await;
     // The standby does not see it renewed, and so counts from the grant.
@@ -117,10 +117,10 @@ async fn b20_a_lock_that_a_failover_forgets_is_lost_and_its_fencing_token_passed
     let forgotten = client.lock("forgotten").acquire().await.unwrap();
     assert!(Some(forgotten.fencing_token()) > last);
     pair.fail_over().await;
-    let loss = timeout(SOON, forgotten.lost()).await.expect("told");
-    assert!(matches!(loss, Loss::Missing | Loss::Expired), "{loss:?}");
-    let next = cycle(&client.lock("forgotten").with_wait(SOON)).await;
-    assert!(next > forgotten.fencing_token());
+    Pair::until_rows(&pair.standby, &known.replace("kept", "forgotten"), 1).await;
+    let token = forgotten.fencing_token();
+    forgotten.release().await.unwrap();
+    assert!(cycle(&client.lock("forgotten").with_wait(SOON)).await > token);
     kept.check().unwrap();
     kept.release().await.unwrap();
 }

@@ -20,7 +20,7 @@ mod odd_names;
 pub(crate) mod peer;
 mod refused;
 mod replicas;
-mod rollbacks;
+pub(crate) mod rollbacks;
 mod rotation;
 mod scripts;
 mod sentinel;

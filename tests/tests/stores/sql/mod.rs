@@ -13,6 +13,8 @@ mod contention;
 mod failover;
 mod mysql;
 mod postgres;
+mod promotion;
+mod replicated;
 mod rotation;
 mod sweep;
 

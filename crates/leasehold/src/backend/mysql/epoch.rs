@@ -25,7 +25,10 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::skew::{RESTORED, TOLERANCE},
+    common::{
+        epoch::LatestEpoch,
+        skew::{RESTORED, TOLERANCE},
+    },
 };
 
 /// The first columns of a row that [`Stored::read`] reads, and where they come from. There is
@@ -52,6 +55,7 @@ const MINUTE: i64 = 60_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Epoch {
     base: AtomicU64,
+    pub(super) latest: LatestEpoch,
     /// The token at the server's start, which may have been from an old copy.
     started: AtomicU64,
     /// The highest that was read.
@@ -174,6 +178,10 @@ impl Epoch {
         if !identity.starts_with(&server.identity) || !stored.is_current(&identity, memory) {
             return Ok((stored.floor, Standing::Outdated));
         }
+        // Without a jump, the table was new or emptied, and nobody expects it to have kept a lock.
+        let age = stored.epoch().filter(|it| it.1 > 0).map(|_| stored.age);
+        self.latest
+            .observe(stored.base, age, link.config().clock.now());
         if self.base.fetch_max(stored.base, SeqCst) < stored.base && memory.is_known {
             link.recheck();
         }
@@ -206,7 +214,7 @@ impl Epoch {
         let (mut base, mut jumps) = (0, 0);
         if stored.epoch().is_some() || memory.is_known {
             let recent = stored.epoch().filter(|_| stored.age < 24 * 60 * MINUTE);
-            jumps = recent.map_or(0, |it| it.1).saturating_add(1);
+            jumps = (recent.map_or(0, |it| it.1)).saturating_add(stored.epoch().is_some().into());
             if jumps > JUMP_LIMIT && stored.age.abs() < MINUTE {
                 let failure = Failure::unavailable("the primary keeps changing");
                 let hint = "the URL must lead to one writable server, or to one cluster";

@@ -15,6 +15,8 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::register::GracePeriod;
+
 use super::{
     epoch::{self, Epoch, Standing},
     failure::Error,
@@ -296,6 +298,10 @@ impl Register for Table {
 
     fn base(&self) -> u64 {
         self.epoch.base()
+    }
+
+    fn grace_period(&self) -> Option<GracePeriod> {
+        self.epoch.latest.grace_period()
     }
 
     fn max_in_flight(&self) -> usize {

@@ -185,6 +185,7 @@ pub(super) fn grant(rows: &[Row]) -> Option<&Row> {
 pub(super) struct Context<'a> {
     pub(super) schema: &'a str,
     pub(super) sequence: &'a Sequence,
+    pub(super) now: Instant,
     /// Whether statements may be prepared.
     pub(super) keeps_session: bool,
     /// Whether claims also read their rows.
@@ -235,7 +236,7 @@ impl Composer {
                     add(Kind::Insert, (key, tag, 0, ""));
                     add(
                         Kind::Claim,
-                        (key, tag, sequence.server_time(*deadline), text),
+                        (key, tag, sequence.deadline(*deadline, context.now), text),
                     );
                     if context.reads {
                         add(Kind::Select, (key, tag, 0, ""));

@@ -326,6 +326,7 @@ impl Executor {
         let context = Context {
             schema,
             sequence: &self.sequence,
+            now: self.config.clock.now(),
             keeps_session: self.keeps_session,
             reads,
             is_tuned,

@@ -31,7 +31,10 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::skew::{RESTORED, TOLERANCE},
+    common::{
+        epoch::LatestEpoch,
+        skew::{RESTORED, TOLERANCE},
+    },
 };
 
 /// The server's clock in microseconds since 1970.
@@ -78,6 +81,7 @@ pub(super) struct Bounds {
     /// The sequence's value at the last read.
     pub(super) floor: AtomicI64,
     pub(super) base: AtomicI64,
+    pub(super) epoch: LatestEpoch,
     /// The server does not show its timeline, so a failover begins no epoch.
     pub(super) lacks_timeline: AtomicBool,
 }
@@ -102,9 +106,12 @@ impl Sequence {
         (self.salt, self.bounds.base.load(Relaxed))
     }
 
-    /// A time that the server's clock has reached by the client's `instant`, allowing 1 % of drift.
-    pub(super) fn server_time(&self, instant: Instant) -> i64 {
-        self.clocks.map_or(0, |(server, local)| {
+    /// A time that the server's clock has reached by a claim's deadline at `instant`, allowing 1 % of
+    /// drift. It is zero in a grace period, which the claim may have been made before.
+    pub(super) fn deadline(&self, instant: Instant, now: Instant) -> i64 {
+        let period = self.bounds.epoch.grace_period();
+        let is_paused = period.is_some_and(|it| it.lasts(now));
+        (self.clocks.filter(|_| !is_paused)).map_or(0, |(server, local)| {
             let elapsed = i64::try_from((instant - local).as_micros()).unwrap_or(0);
             server.saturating_add(elapsed - elapsed / 100)
         })
@@ -244,6 +251,10 @@ impl Sequence {
             tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
         }
         self.observe_clock(row, config.clock.now())?;
+        // A table without an epoch is new or emptied, and nobody expects it to have kept a lock.
+        let is_new = rows.iter().any(|it| it.text(0) == "created");
+        let age = row.number(6).ok().filter(|_| !is_new);
+        (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, config.clock.now());
         let floor: i64 = row.number(2)?;
         // The server may have started from an old copy. A start in the future is a clock step.
         let started = row.number(5).ok().filter(|it: &i64| *it < floor);
@@ -280,10 +291,11 @@ impl Sequence {
              generate_series(1, CASE WHEN gap > 5000000 THEN 1000 ELSE gap / 64 END); "
         );
         let state = format!(
-            "SELECT {NOW}, {}, nextval({numbers}), {}, {identity}, {}",
+            "SELECT {NOW}, {}, nextval({numbers}), {}, {identity}, {}, {}",
             salt(schema),
             in_epoch(schema, "version"),
             token_time(schema, "pg_postmaster_start_time()"),
+            in_epoch(schema, &format!("{NOW} - {}", stored().since.0)),
         );
         [epoch, advance, state]
     }
@@ -314,7 +326,7 @@ impl Sequence {
         format!(
             "INSERT INTO {schema}.locks (name, version, written, entry) \
              SELECT '{EPOCH}', 0, clock_timestamp(), {first} WHERE {} IS NULL \
-             ON CONFLICT DO NOTHING; \
+             ON CONFLICT DO NOTHING RETURNING 'created'; \
              UPDATE {schema}.locks SET version = {base}, written = clock_timestamp(), \
              entry = {entry} WHERE name = '{EPOCH}' \
              AND (entry NOT IN ({identity}, {entry}) OR {draw} <= greatest(version, {floor})) \

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::register::GracePeriod;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -237,6 +238,10 @@ impl Register for Table {
     fn base(&self) -> u64 {
         let base = self.bounds.base.load(Ordering::Relaxed);
         base.try_into().unwrap_or(0)
+    }
+
+    fn grace_period(&self) -> Option<GracePeriod> {
+        self.bounds.epoch.grace_period()
     }
 
     fn writes_several(&self) -> bool {

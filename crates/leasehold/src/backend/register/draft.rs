@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{
     ClientId, Instant,
     entry::{Entry, Notice, NoticeKind},
-    register::{Answer, Command, Draft, Known, LocalClocks, Moment, Value},
+    register::{Answer, Command, Draft, Grace, Known, LocalClocks, Moment, Value},
     round::Conditions,
 };
 
@@ -91,6 +91,15 @@ impl<R: Register> Shared<R> {
         let may_be_restored = self.register.keeps_free_values();
         let stale = may_be_restored.then(|| stale_token(known));
         self.register.base().max(stale.flatten().unwrap_or(0))
+    }
+
+    /// In a grace period, the rules for `commands` on a value that has been read.
+    pub(super) fn grace(&self, commands: &[Command]) -> Option<Grace> {
+        let lease_of = |owner: &_, is_release| {
+            let (_, lease) = self.activity.as_ref()?.reclaim(owner, is_release)?;
+            Some(lease)
+        };
+        (self.register.grace_period()?).at(self.clock.now(), commands, lease_of)
     }
 
     /// Reads `key`, and repeats the read while it is overdue.
@@ -187,6 +196,7 @@ impl<R: Register> Shared<R> {
             moment: self.moment(),
             write: self.random.bits(),
             is_polled: self.silence.is_there(),
+            grace: None,
         }
     }
 

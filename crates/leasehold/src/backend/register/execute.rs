@@ -61,13 +61,20 @@ impl<R: Register> Shared<R> {
                     if let Some(at) = at {
                         self.clock.sleep_until(at).await;
                     }
-                    let (known, _) = self.read(name, opens).await?;
+                    let (mut known, _) = self.read(name, opens).await?;
+                    // Only the read has shown whether there is a grace period.
+                    if known.version.is_none()
+                        && self.grace(&round.commands).is_some_and(|it| it.reclaims())
+                    {
+                        (known, _) = Box::pin(self.read(name, true)).await?;
+                    }
                     self.names.at(name, |it| round.read(it, known))
                 }
                 Step::Apply(known) => {
                     self.observe_holds(name, &known);
-                    let (conditions, clocks) = (self.conditions(), self.clocks());
+                    let (conditions, mut clocks) = (self.conditions(), self.clocks());
                     let base = self.base(&known);
+                    clocks.grace = self.grace(&round.commands);
                     (self.names).at(name, |it| round.apply(it, known, base, &conditions, clocks))
                 }
                 Step::Write(draft, began) => {

@@ -2,7 +2,7 @@
 
 use std::{fmt, future::Future, time::Duration};
 
-use leasehold_core::{Instant, Ttl};
+use leasehold_core::{Instant, Ttl, register::GracePeriod};
 
 use super::listener::Listener;
 use crate::backend::{Capabilities, ClientId, Cursor, Failure, Finding};
@@ -97,6 +97,13 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// Behaviour: never decreases, and covers a server before any value from it is returned.
     fn base(&self) -> u64 {
         0
+    }
+
+    /// The period that began when the [`base`](Self::base) was last raised for another server. Like the
+    /// base, it is known before any value from that server is returned. No claim is granted in it.
+    #[doc(hidden)]
+    fn grace_period(&self) -> Option<GracePeriod> {
+        None
     }
 
     /// Whether the value of a free name stays for at least ten minutes. Clients then detect that

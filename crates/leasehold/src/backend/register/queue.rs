@@ -113,7 +113,7 @@ impl<V: Clone + PartialEq> Names<V> {
     pub(super) fn cancel_unsent(&self, name: &Name, waiter: &Owner) -> bool {
         let is_it = |(command, caller): &(Command, Caller)| {
             let is_abandoned = matches!(caller, Caller::Single(it) if it.is_closed());
-            is_abandoned && begins_wait(command) && owner(command) == Some(waiter)
+            is_abandoned && begins_wait(command) && command.owner() == Some(waiter)
         };
         let mut names = self.lock();
         let calls = names.get_mut(name).map(|it| &mut it.calls);
@@ -340,7 +340,7 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
         return false;
     }
     let mut repeats = false;
-    for earlier in pending.filter(|it| owner(it) == owner(command)) {
+    for earlier in pending.filter(|it| it.owner() == command.owner()) {
         match (earlier, command) {
             (Renew(_), Renew(_)) => repeats = true,
             (Release(_, old), Release(_, new)) if old == new => repeats = true,
@@ -381,14 +381,4 @@ fn backoff_deadline(command: &Command) -> Instant {
         _ => None,
     };
     wait.map_or(Instant::ORIGIN, |it| it.backoff_deadline)
-}
-
-const fn owner(command: &Command) -> Option<&Owner> {
-    use Command::{Acquire, Annotate, Ask, Detach, Downgrade, Force, Release, Renew};
-    match command {
-        Acquire(it) => Some(&it.owner),
-        Renew(it) | Detach(it) | Downgrade(it) | Annotate(it, _) => Some(&it.owner),
-        Release(owner, _) => Some(owner),
-        Ask(_) | Force(_) => None,
-    }
 }

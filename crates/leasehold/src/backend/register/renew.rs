@@ -33,8 +33,8 @@ impl<R: Register> Shared<R> {
                     *answer = Some(reply.await.unwrap_or_else(|_| Err(closed())));
                 }
             };
-            let grace = self.grace(shortest_ttl.unwrap_or_default());
-            self.clock.within(grace, all).await;
+            let silence = self.silence_limit(shortest_ttl.unwrap_or_default());
+            self.clock.within(silence, all).await;
             for (reply, answer) in slots.iter_mut().filter(|it| it.1.is_none()) {
                 *answer = match reply.try_recv() {
                     Err(TryRecvError::Empty) => None,
@@ -66,7 +66,7 @@ impl<R: Register> Shared<R> {
     }
 
     /// The silence after which a name is late. It may need a write, a read and a write.
-    fn grace(&self, ttl: Duration) -> Duration {
+    fn silence_limit(&self, ttl: Duration) -> Duration {
         let round_trips = 3 * self.latency.last();
         round_trips.max(hedge::DELAY / 2).min(ttl / 8)
     }

@@ -325,8 +325,10 @@ impl<R: Register> Backend for RegisterStore<R> {
             return Ok(parked);
         }
         let command = Command::Acquire(request.clone());
-        let Answer::Attempt(mut attempt) = self.run(&request.name, command).await? else {
-            return Err(closed());
+        let mut attempt = match self.run(&request.name, command).await? {
+            Answer::Attempt(attempt) => attempt,
+            Answer::InGrace(end) => return Err(Failure::in_grace(end)),
+            _ => return Err(closed()),
         };
         shared.overflow.answered(&request, &attempt, shared.now());
         if let Attempt::Busy(busy) = &mut attempt

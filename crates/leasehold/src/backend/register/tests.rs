@@ -16,6 +16,7 @@ use crate::{
 };
 
 mod contention;
+mod failover;
 mod load;
 mod overflow;
 mod polling;

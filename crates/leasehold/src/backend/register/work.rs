@@ -201,6 +201,9 @@ impl<R: Register> Shared<R> {
         let mut opens = false;
         loop {
             let known = self.read_all(requests, opens).await?;
+            if let Some(grace) = self.grace(&[]) {
+                return Err(Failure::in_grace(grace.end));
+            }
             let draft = |((request, command), known): ((&Request, _), _)| {
                 let (conditions, clocks) = (self.conditions(), self.clocks());
                 let base = self.base(&known);

@@ -2,10 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
+use leasehold_core::register::GracePeriod;
 use tokio::time::sleep;
 
 use super::{super::hand_off::NEXT_UP, *};
-use crate::Client;
+use crate::{
+    Client,
+    backend::{Activity, common::warnings::Acknowledged},
+};
 
 pub(super) const ROUND_TRIP: Duration = Duration::from_millis(50);
 
@@ -52,6 +56,10 @@ pub(super) struct Server {
     listeners: Mutex<BTreeMap<ClientId, Listener>>,
     pub(super) hint: Mutex<Option<Found<u64>>>,
     pub(super) next_up: Mutex<Vec<ClientId>>,
+    /// The clock of all processes, on a server that can fail over.
+    clock: Option<Clock>,
+    /// The base and the grace period of the last failover.
+    epoch: Mutex<(u64, Option<GracePeriod>)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,8 +73,17 @@ impl Sql {
         }))
     }
 
+    pub(super) fn with_standby() -> Self {
+        Self(Arc::new(Server {
+            clock: Some(Clock::virtual_time()),
+            ..Server::default()
+        }))
+    }
+
     pub(super) fn store(&self, seed: u64) -> RegisterStore<Self> {
-        let settings = Settings::new().with_clock(Clock::virtual_time());
+        let clock = self.0.clock.clone().unwrap_or_else(Clock::virtual_time);
+        let activity = Activity::new(clock.clone(), None, Acknowledged::default(), None);
+        let settings = Settings::new().with_clock(clock).with_activity(activity);
         let settings = settings.with_random(Random::seeded(seed));
         RegisterStore::new(self.clone(), settings.with_machine(&seed.to_string()))
     }
@@ -74,6 +91,18 @@ impl Sql {
     pub(super) fn client(&self, seed: u64) -> Client {
         let builder = Client::builder().random(Random::seeded(seed));
         builder.build(self.store(seed)).unwrap()
+    }
+
+    /// A standby takes over that has these `values`, and every client notices it.
+    pub(super) fn fail_over(&self, values: BTreeMap<String, (u64, String)>) {
+        let (clock, mut cells) = (
+            self.0.clock.as_ref().unwrap(),
+            self.0.cells.0.lock().unwrap(),
+        );
+        cells.values = values;
+        let period = GracePeriod::new(Duration::ZERO, clock.now());
+        *self.0.epoch.lock().unwrap() = (clock.wall_micros(), Some(period));
+        (self.0.listeners.lock().unwrap().values()).for_each(Listener::reconnected);
     }
 
     pub(super) fn take_requests(&self) -> u32 {
@@ -183,6 +212,14 @@ impl Register for Sql {
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         Ok((Vec::new(), None))
+    }
+
+    fn base(&self) -> u64 {
+        self.0.epoch.lock().unwrap().0
+    }
+
+    fn grace_period(&self) -> Option<GracePeriod> {
+        self.0.epoch.lock().unwrap().1.clone()
     }
 
     fn tells(&self) -> bool {

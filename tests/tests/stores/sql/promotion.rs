@@ -1,0 +1,213 @@
+//! Locks while a standby takes over, on PostgreSQL, behind PgBouncer and on MariaDB.
+
+use std::time::{Duration, Instant};
+
+use leasehold::{
+    Client, Guard, Renew,
+    backend::{mysql, postgres},
+};
+use leasehold_testkit::{
+    servers::{MariadbServer, PostgresServer},
+    sim::dice::Dice,
+};
+use leasehold_tests::chaos::{Actors, Workload, now};
+use tokio::{task::block_in_place, time::timeout};
+
+use super::{
+    attempt, lock_and_release,
+    replicated::{Mariadb, Postgres, Replicated},
+};
+use crate::{
+    common::{ACTOR, SOON, connect_with_defaults, retry, until},
+    redis::rollbacks::check_history,
+};
+
+/// No renewal is due while a test runs.
+const LONG: Duration = Duration::from_secs(3600);
+
+/// A standby must have some names free, and a hold must outlast a failover.
+const WORKLOAD: Workload = Workload {
+    names: &["a", "b", "c", "d", "e", "f", "rw", "pool"],
+    processes: 3,
+    tasks: 3,
+    cycles: 0,
+    ttl: Duration::from_secs(15),
+    hold_ms: Some(4000),
+};
+
+macro_rules! on_each_deployment {
+    ($($test:ident),* $(,)?) => {
+        on_each_deployment!(on_postgres, Postgres<false>: $($test)*);
+        on_each_deployment!(behind_pgbouncer, Postgres<true>: $($test)*);
+        on_each_deployment!(on_mariadb, Mariadb: $($test)*);
+    };
+    ($module:ident, $servers:ty: $($test:ident)*) => {
+        mod $module {
+            use super::*;
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                #[ignore = "deep: it promotes standbys"]
+                async fn $test() {
+                    super::$test(<$servers>::start().await).await;
+                }
+            )*
+        }
+    };
+}
+
+on_each_deployment!(
+    a_holder_learns_at_once_that_the_new_primary_has_another,
+    a_holder_learns_of_a_switchover_on_a_connection_that_stays_open,
+    holders_restore_the_locks_that_the_standby_lacks,
+    ten_lagging_standbys_admit_no_second_holder,
+    switchovers_stop_no_holder_and_fail_no_call,
+    synchronous_failovers_stop_no_holder_and_fail_no_call,
+);
+
+/// A client that has used the primary before its standby was made.
+async fn client_of(servers: &mut impl Replicated) -> Client {
+    let client = connect_with_defaults(&servers.url()).await;
+    lock_and_release(&client, "warm-up").await;
+    servers.add_standby().await;
+    client
+}
+
+async fn hold(client: &Client, name: &str) -> Guard {
+    let lock = client.lock(name).with_ttl(LONG).with_renew(Renew::Never);
+    lock.acquire().await.unwrap()
+}
+
+async fn a_holder_learns_at_once_that_the_new_primary_has_another(mut servers: impl Replicated) {
+    let client = client_of(&mut servers).await;
+    let standby = servers.promote();
+    let guard = hold(&client, "x").await;
+    let next = hold(&connect_with_defaults(&standby).await, "x").await;
+    servers.fail_over();
+    let began = Instant::now();
+    timeout(SOON, guard.lost()).await.expect("it is told");
+    eprintln!("the holder was told after {:.1?}", began.elapsed());
+    assert!(next.fencing_token() > guard.fencing_token());
+    next.release().await.unwrap();
+}
+
+/// Only a holder that has reached the new primary renews there.
+async fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open(
+    mut servers: impl Replicated,
+) {
+    let client = client_of(&mut servers).await;
+    let lock = client.lock("x").with_ttl(LONG);
+    let guard = lock.acquire().await.unwrap();
+    let deadline = guard.deadline();
+    servers.switch_over().await;
+    until("it renews", async || guard.deadline() > deadline).await;
+    guard.release().await.unwrap();
+}
+
+/// The rival's first request is on its way before either knows of the failover.
+async fn holders_restore_the_locks_that_the_standby_lacks(mut servers: impl Replicated) {
+    let client = client_of(&mut servers).await;
+    let rival = connect_with_defaults(&servers.url()).await;
+    servers.promote();
+    let (kept, released) = (hold(&client, "a").await, hold(&client, "b").await);
+    let other = connect_with_defaults(&servers.url()).await;
+    let late = hold(&other, "late").await;
+    servers.fail_over();
+    let (a, both) = (rival.lock("a"), rival.lock_all(["b", "c"]));
+    let patient = rival.lock_all(["a", "d"]);
+    let (a, with_a, both, released) = tokio::join!(
+        a.try_acquire(),
+        patient.try_acquire(),
+        both.try_acquire(),
+        released.release()
+    );
+    released.unwrap();
+    assert!(a.unwrap().is_none() && with_a.unwrap().is_none());
+    both.unwrap().expect("free").release().await.unwrap();
+    for guard in [kept, late] {
+        let (name, token) = (guard.name().to_string(), guard.fencing_token());
+        guard.release().await.unwrap();
+        assert!(lock_and_release(&rival, &name).await > token);
+    }
+}
+
+/// Runs actors through so many `faults`, each of which begins with a new standby.
+async fn run<S: Replicated>(
+    mut servers: S,
+    faults: usize,
+    expect: fn(Actors) -> Actors,
+    mut fault: impl AsyncFnMut(&mut S, &mut Actors),
+) {
+    let actors = Actors::start_with(ACTOR, &servers.url(), WORKLOAD, Dice::new(now()));
+    let mut actors = expect(actors);
+    progress(&mut actors);
+    for _ in 0..faults {
+        servers.add_standby().await;
+        fault(&mut servers, &mut actors).await;
+        progress(&mut actors);
+    }
+    block_in_place(|| check_history(actors));
+}
+
+fn progress(actors: &mut Actors) {
+    let grants = actors.grants();
+    actors.wait_for_grants(grants + 8);
+}
+
+async fn ten_lagging_standbys_admit_no_second_holder(servers: impl Replicated) {
+    run(
+        servers,
+        10,
+        |it| it,
+        async |servers, actors| {
+            servers.promote();
+            progress(actors);
+            servers.fail_over();
+        },
+    )
+    .await;
+}
+
+async fn switchovers_stop_no_holder_and_fail_no_call(servers: impl Replicated) {
+    run(servers, 2, Actors::without_errors, async |servers, _| {
+        servers.switch_over().await;
+    })
+    .await;
+}
+
+async fn synchronous_failovers_stop_no_holder_and_fail_no_call(servers: impl Replicated) {
+    run(servers, 2, Actors::without_errors, async |servers, _| {
+        servers.fail_over_synchronously().await;
+    })
+    .await;
+}
+
+/// A store does not wait for a grace period by itself, so these attempts would fail in one.
+#[tokio::test]
+#[ignore = "deep: it restarts a server"]
+async fn a_restarted_or_emptied_postgres_grants_at_once() {
+    let mut server = PostgresServer::start();
+    let config = postgres::Config::from_url(&server.url()).unwrap();
+    let connect = || postgres::Postgres::connect(config.clone());
+    let store = retry("connect", connect).await;
+    assert_eq!(attempt(&store, "a").await, Ok(()));
+    server.copy_and_restart("data", "backup");
+    assert_eq!(attempt(&retry("connect", connect).await, "b").await, Ok(()));
+    retry("reconnect", || leasehold::backend::Backend::ping(&store)).await;
+    assert_eq!(attempt(&store, "c").await, Ok(()));
+    server.sql("DROP SCHEMA leasehold CASCADE");
+    assert_eq!(attempt(&store, "a").await, Ok(()));
+}
+
+#[tokio::test]
+#[ignore = "deep: it restarts a server"]
+async fn a_restarted_or_emptied_mariadb_grants_at_once() {
+    let mut server = MariadbServer::start();
+    let config = mysql::Config::from_url(&server.url()).unwrap();
+    let store = retry("connect", || mysql::Mysql::connect(config.clone())).await;
+    assert_eq!(attempt(&store, "a").await, Ok(()));
+    server.crash_and_restart();
+    retry("reconnect", || leasehold::backend::Backend::ping(&store)).await;
+    assert_eq!(attempt(&store, "b").await, Ok(()));
+    server.sql("DELETE FROM leasehold_locks");
+    assert_eq!(attempt(&store, "a").await, Ok(()));
+}
