@@ -5,8 +5,9 @@
 //! reads, and joins if the queue becomes short enough. Nothing here affects a grant.
 //!
 //! A process sheds only after one of its waits has timed out in a long queue, so a queue that serves
-//! everybody in time keeps its order. It goes on until it finds the queue empty, or has no more
-//! calls to shed.
+//! everybody in time keeps its order. A wait in which few others have left the queue does not count:
+//! long holds have used it up, and not writes. The process goes on until it finds the queue empty, or
+//! has no more calls to shed.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{ops::Range, time::Duration};
@@ -35,12 +36,22 @@ const MEMORY: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shedding {
     progress: Progress,
-    /// Its own waiters in the stored queue, each from its join to the end of its wait.
-    joined: BTreeMap<Owner, Range<Instant>>,
+    /// Its own waiters in the stored queue.
+    joined: BTreeMap<Owner, Joined>,
     /// The longest of its waits that have timed out.
     longest_timeout: Duration,
     active_since: Instant,
     active_until: Instant,
+}
+
+/// A wait of this process.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Joined {
+    /// From its join to its end.
+    span: Range<Instant>,
+    /// How many waiters it has found, and the ticket of the last.
+    ahead: usize,
+    last_ticket: u64,
 }
 
 /// What a waiter that is about to join has to expect.
@@ -94,7 +105,7 @@ impl Shedding {
         let has_stayed = !self.joined.is_empty();
         (self.progress).observe(&live, has_stayed, self.longest_timeout, now);
         let mut pace = self.progress.pace();
-        let waited = self.track(commands, now);
+        let waited = self.track(&live, commands, conditions);
         if !is_much_shorter(waited, self.longest_timeout) {
             self.longest_timeout = self.longest_timeout.max(waited);
             self.active_until = now.after(MEMORY);
@@ -107,18 +118,33 @@ impl Shedding {
         (self.progress).set_pace(pace.min(conditions.write_latency * SLOWEST_HAND_OFF));
     }
 
-    /// Notes the joins among `commands`, and returns the longest wait that they end by a timeout.
-    fn track(&mut self, commands: &[Command], now: Instant) -> Duration {
-        let mut longest = Duration::ZERO;
+    /// Notes the joins among `commands`, and returns the longest wait that they end by a timeout in a
+    /// busy `queue`.
+    fn track(
+        &mut self,
+        queue: &[&Waiter],
+        commands: &[Command],
+        conditions: &Conditions,
+    ) -> Duration {
+        let (now, mut longest) = (conditions.now, Duration::ZERO);
         for command in commands {
             if let Command::Acquire(request) = command
                 && let Some(wait) = request.wait
             {
-                (self.joined.entry(request.owner.clone())).or_insert(now..wait.give_up);
+                (self.joined.entry(request.owner.clone())).or_insert(Joined {
+                    span: now..wait.give_up,
+                    ahead: queue.len(),
+                    last_ticket: queue.last().map_or(0, |it| it.ticket),
+                });
             } else if let Command::Release(owner, _) = command
-                && let Some(wait) = self.joined.remove(owner).filter(|it| it.end <= now)
+                && let Some(wait) = self.joined.remove(owner).filter(|it| it.span.end <= now)
             {
-                longest = longest.max(wait.end - wait.start);
+                let stayed = queue.iter().filter(|it| it.ticket <= wait.last_ticket);
+                let gone = wait.ahead.saturating_sub(stayed.count()) as u32;
+                let waited = wait.span.end - wait.span.start;
+                if waited <= conditions.write_latency * SLOWEST_HAND_OFF * gone {
+                    longest = longest.max(waited);
+                }
             }
         }
         longest

@@ -78,7 +78,7 @@ impl Scene {
         Self { name, stored, now }
     }
 
-    /// One wait of the process has timed out after a second, in which the queue has not moved.
+    /// One wait of the process has timed out after a second, in which only others have given up.
     fn after_a_timeout(mode: Mode, patience: Duration) -> Self {
         let mut scene = Self::new(mode, patience);
         scene.give_up(1..2, SECOND, SECOND);
@@ -87,9 +87,30 @@ impl Scene {
 
     /// These `owners` join with a wait of `limit`, and leave once they have `waited` so long.
     fn give_up(&mut self, owners: Range<u128>, limit: Duration, waited: Duration) {
+        let others = waited.div_duration_f64(WRITE * SLOWEST_HAND_OFF).round();
+        self.give_up_behind(others as u128, owners, limit, waited);
+    }
+
+    /// The same behind so many `others`, who give up just before.
+    fn give_up_behind(
+        &mut self,
+        others: u128,
+        owners: Range<u128>,
+        limit: Duration,
+        waited: Duration,
+    ) {
+        let rivals = (200..200 + others).map(|it| rival(it, Mode::Exclusive, 99 * SECOND));
+        let rivals = Vec::from_iter(rivals);
+        let clocks = LocalClocks {
+            now: self.now,
+            ..clocks()
+        };
+        self.stored.value = (self.name.cache.draft(self.stored.clone(), &rivals, clocks)).value;
         let join = |it| waiter(it, Mode::Exclusive, self.now.after(limit));
         assert!(!self.sheds(&Vec::from_iter(owners.clone().map(join))));
         self.now = self.now.after(waited);
+        let stays = |it: &Waiter| rivals.iter().all(|rival| rival.owner() != Some(&it.owner));
+        self.stored.value.entry.queue.retain(stays);
         let leave = |it| Command::Release(request(it).owner, None);
         self.sheds(&Vec::from_iter(owners.map(leave)));
     }
@@ -168,6 +189,15 @@ fn only_shed_waits_like_the_one_that_timed_out_prolong_the_shedding() {
             let commands = [waiter(2, Mode::Exclusive, scene.now.after(wait))];
             assert_eq!(scene.sheds(&commands), is_shed, "{wait:?}");
         }
+    }
+}
+
+#[test]
+fn a_timeout_counts_only_if_a_waiter_has_left_for_every_ten_writes() {
+    for (others, is_shed) in [(10, true), (9, false)] {
+        let mut scene = Scene::new(Mode::Exclusive, 9 * SECOND);
+        scene.give_up_behind(others, 1..2, SECOND, SECOND);
+        assert_eq!(scene.sheds(&[scene.hurried(Mode::Exclusive)]), is_shed);
     }
 }
 

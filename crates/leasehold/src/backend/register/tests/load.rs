@@ -282,6 +282,41 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
     }
 }
 
+/// Ten workers without a wait limit keep the queue long, and three clients call with pauses.
+#[tokio::test(start_paused = true)]
+async fn long_holds_in_a_healthy_queue_fail_only_the_calls_that_they_delay() {
+    let (mut workers, mut scene) = (Scene::new(10), Scene::new(0));
+    (workers.wait, scene.wait) = (99 * SECOND, 2600 * MILLI);
+    scene.clients = (90..93).map(|it| workers.sql.client(it)).collect();
+    let (span, mut callers) = (96 * SECOND, JoinSet::new());
+    let end = Instant::now() + span;
+    for client in 0..3 {
+        let (scene, random) = (scene.clone(), Random::seeded(client as u64));
+        callers.spawn(async move {
+            let mut calls = Vec::new();
+            while Instant::now() < end {
+                sleep(MILLI * (random.bits() % 2000) as u32).await;
+                calls.push(scene.clone().call(client).await);
+            }
+            calls
+        });
+    }
+    let slow = async {
+        let lock = workers.sql.client(99).lock("x");
+        while Instant::now() < end {
+            sleep(7500 * MILLI).await;
+            let guard = lock.acquire().await.unwrap();
+            sleep(4500 * MILLI).await;
+            guard.release().await.unwrap();
+        }
+    };
+    tokio::join!(workers.closed_loop(span), slow);
+    let calls = callers.join_all().await.concat();
+    let failed = calls.iter().filter(|it| it.granted.is_none()).count();
+    // Without any shedding, 23 % fail.
+    assert!(failed * 10 < calls.len() * 3, "{failed} of {}", calls.len());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_long_queue_writes_no_heartbeat_for_a_wait_that_ends_before_its_entry() {
     let mut scene = Scene::new(20);
