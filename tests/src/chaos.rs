@@ -212,9 +212,8 @@ impl Actors {
         records
     }
 
-    /// Ends the run, and returns its history and the violations in it.
-    #[must_use]
-    pub fn finish(mut self, runtime: &Runtime, faults_end: u64) -> (Vec<Record>, Vec<Violation>) {
+    /// Ends the actors, and returns the errors of their calls, each as `error KIND: MESSAGE`.
+    pub fn stop(&mut self) -> &[String] {
         self.wait_for_grants(MIN_GRANTS);
         self.tell_all("end");
         for (name, actor) in std::mem::take(&mut self.actors) {
@@ -222,6 +221,13 @@ impl Actors {
             assert!(lines.last().is_some_and(|it| it == "done"), "{name} died");
             self.read(lines);
         }
+        &self.errors
+    }
+
+    /// Ends the run, and returns its history and the violations in it.
+    #[must_use]
+    pub fn finish(mut self, runtime: &Runtime, faults_end: u64) -> (Vec<Record>, Vec<Violation>) {
+        self.stop();
         let errors = &self.errors;
         assert!(self.allows_errors || errors.is_empty(), "{errors:?}");
         for (name, value) in runtime.block_on(leftovers(&self.url)) {

@@ -20,14 +20,18 @@ pub(super) const EVERY_TYPE: Workload = Workload {
 };
 
 /// Fails on any violation, and prints how many holders were stopped.
-pub(super) fn check_history(actors: Actors) {
+pub(crate) fn check_history(mut actors: Actors) {
+    // A task with timed holds learns of a loss from its release.
+    let errors = actors.stop();
+    let is_loss = |it: &&String| it.starts_with("error Lost");
+    let (failed, stopped) = (errors.len(), errors.iter().filter(is_loss).count());
     let (history, violations) = actors.finish(&Runtime::new().unwrap(), now());
     let count = |is: fn(&What) -> bool| history.iter().filter(|it| is(&it.what)).count();
     let holds = count(|it| matches!(it, What::Granted { .. }));
-    let stopped = count(|it| matches!(it, What::Lost { .. }));
     let overlaps = violations.iter().filter(|it| it.check == Check::Overlap);
     eprintln!(
-        "{holds} holds, {stopped} stopped, {} overlaps",
+        "{}: {holds} holds, {stopped} stopped, {failed} failed calls, {} overlaps",
+        std::thread::current().name().unwrap_or_default(),
         overlaps.count()
     );
     assert_none(&violations, &history, Path::new(HISTORIES));

@@ -1,17 +1,20 @@
 //! Locks while a standby takes over, on PostgreSQL, behind PgBouncer and on MariaDB.
 
-use std::time::{Duration, Instant};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 use leasehold::{
     Client, Guard, Renew,
-    backend::{mysql, postgres},
+    backend::{Backend, mysql, postgres},
 };
 use leasehold_testkit::{
     servers::{MariadbServer, PostgresServer},
     sim::dice::Dice,
 };
 use leasehold_tests::chaos::{Actors, Workload, now};
-use tokio::{task::block_in_place, time::timeout};
+use tokio::{runtime::Runtime, task::block_in_place, time::timeout};
 
 use super::{
     attempt, lock_and_release,
@@ -35,34 +38,65 @@ const WORKLOAD: Workload = Workload {
     hold_ms: Some(4000),
 };
 
+/// Runs a scenario on all deployments at once, each in a thread with its name.
 macro_rules! on_each_deployment {
-    ($($test:ident),* $(,)?) => {
-        on_each_deployment!(on_postgres, Postgres<false>: $($test)*);
-        on_each_deployment!(behind_pgbouncer, Postgres<true>: $($test)*);
-        on_each_deployment!(on_mariadb, Mariadb: $($test)*);
-    };
-    ($module:ident, $servers:ty: $($test:ident)*) => {
-        mod $module {
-            use super::*;
-            $(
-                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-                #[ignore = "deep: it promotes standbys"]
-                async fn $test() {
-                    super::$test(<$servers>::start().await).await;
-                }
-            )*
-        }
+    ($scenario:ident) => {
+        thread::scope(|scope| {
+            spawn(scope, "PostgreSQL", $scenario::<Postgres<false>>);
+            spawn(scope, "PgBouncer", $scenario::<Postgres<true>>);
+            spawn(scope, "MariaDB", $scenario::<Mariadb>);
+        })
     };
 }
 
-on_each_deployment!(
-    a_holder_learns_at_once_that_the_new_primary_has_another,
-    a_holder_learns_of_a_switchover_on_a_connection_that_stays_open,
-    holders_restore_the_locks_that_the_standby_lacks,
-    ten_lagging_standbys_admit_no_second_holder,
-    switchovers_stop_no_holder_and_fail_no_call,
-    synchronous_failovers_stop_no_holder_and_fail_no_call,
-);
+fn spawn<'a, S: Replicated>(
+    scope: &'a thread::Scope<'a, '_>,
+    name: &str,
+    scenario: impl AsyncFnOnce(S) + Send + 'a,
+) {
+    let run = move || {
+        let runtime = Runtime::new().unwrap();
+        runtime.block_on(async { scenario(S::start().await).await });
+    };
+    let builder = thread::Builder::new().name(name.into());
+    builder.spawn_scoped(scope, run).unwrap();
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn a_holder_learns_at_once_that_the_new_primary_has_another() {
+    on_each_deployment!(lose_to_a_rival);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open() {
+    on_each_deployment!(follow_a_switchover);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn holders_restore_the_locks_that_the_standby_lacks() {
+    on_each_deployment!(restore_lost_locks);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn ten_lagging_standbys_admit_no_second_holder() {
+    on_each_deployment!(promote_lagging_standbys);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn switchovers_stop_no_holder_and_fail_no_call() {
+    on_each_deployment!(switch_over);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn synchronous_failovers_stop_no_holder_and_fail_no_call() {
+    on_each_deployment!(fail_over_synchronously);
+}
 
 /// A client that has used the primary before its standby was made.
 async fn client_of(servers: &mut impl Replicated) -> Client {
@@ -77,7 +111,7 @@ async fn hold(client: &Client, name: &str) -> Guard {
     lock.acquire().await.unwrap()
 }
 
-async fn a_holder_learns_at_once_that_the_new_primary_has_another(mut servers: impl Replicated) {
+async fn lose_to_a_rival<S: Replicated>(mut servers: S) {
     let client = client_of(&mut servers).await;
     let standby = servers.promote();
     let guard = hold(&client, "x").await;
@@ -85,15 +119,18 @@ async fn a_holder_learns_at_once_that_the_new_primary_has_another(mut servers: i
     servers.fail_over();
     let began = Instant::now();
     timeout(SOON, guard.lost()).await.expect("it is told");
-    eprintln!("the holder was told after {:.1?}", began.elapsed());
+    let thread = thread::current();
+    eprintln!(
+        "{:?}: the holder was told after {:.1?}",
+        thread.name(),
+        began.elapsed()
+    );
     assert!(next.fencing_token() > guard.fencing_token());
     next.release().await.unwrap();
 }
 
 /// Only a holder that has reached the new primary renews there.
-async fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open(
-    mut servers: impl Replicated,
-) {
+async fn follow_a_switchover<S: Replicated>(mut servers: S) {
     let client = client_of(&mut servers).await;
     let lock = client.lock("x").with_ttl(LONG);
     let guard = lock.acquire().await.unwrap();
@@ -104,7 +141,7 @@ async fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open(
 }
 
 /// The rival's first request is on its way before either knows of the failover.
-async fn holders_restore_the_locks_that_the_standby_lacks(mut servers: impl Replicated) {
+async fn restore_lost_locks<S: Replicated>(mut servers: S) {
     let client = client_of(&mut servers).await;
     let rival = connect_with_defaults(&servers.url()).await;
     servers.promote();
@@ -153,7 +190,7 @@ fn progress(actors: &mut Actors) {
     actors.wait_for_grants(grants + 8);
 }
 
-async fn ten_lagging_standbys_admit_no_second_holder(servers: impl Replicated) {
+async fn promote_lagging_standbys<S: Replicated>(servers: S) {
     run(
         servers,
         10,
@@ -167,14 +204,14 @@ async fn ten_lagging_standbys_admit_no_second_holder(servers: impl Replicated) {
     .await;
 }
 
-async fn switchovers_stop_no_holder_and_fail_no_call(servers: impl Replicated) {
+async fn switch_over<S: Replicated>(servers: S) {
     run(servers, 2, Actors::without_errors, async |servers, _| {
         servers.switch_over().await;
     })
     .await;
 }
 
-async fn synchronous_failovers_stop_no_holder_and_fail_no_call(servers: impl Replicated) {
+async fn fail_over_synchronously<S: Replicated>(servers: S) {
     run(servers, 2, Actors::without_errors, async |servers, _| {
         servers.fail_over_synchronously().await;
     })
@@ -192,7 +229,7 @@ async fn a_restarted_or_emptied_postgres_grants_at_once() {
     assert_eq!(attempt(&store, "a").await, Ok(()));
     server.copy_and_restart("data", "backup");
     assert_eq!(attempt(&retry("connect", connect).await, "b").await, Ok(()));
-    retry("reconnect", || leasehold::backend::Backend::ping(&store)).await;
+    retry("reconnect", || store.ping()).await;
     assert_eq!(attempt(&store, "c").await, Ok(()));
     server.sql("DROP SCHEMA leasehold CASCADE");
     assert_eq!(attempt(&store, "a").await, Ok(()));
@@ -206,7 +243,7 @@ async fn a_restarted_or_emptied_mariadb_grants_at_once() {
     let store = retry("connect", || mysql::Mysql::connect(config.clone())).await;
     assert_eq!(attempt(&store, "a").await, Ok(()));
     server.crash_and_restart();
-    retry("reconnect", || leasehold::backend::Backend::ping(&store)).await;
+    retry("reconnect", || store.ping()).await;
     assert_eq!(attempt(&store, "b").await, Ok(()));
     server.sql("DELETE FROM leasehold_locks");
     assert_eq!(attempt(&store, "a").await, Ok(()));
