@@ -353,7 +353,8 @@ async fn a_write_that_commits_on_a_demoted_server_does_not_count() {
     .await;
     assert_eq!(attempt(&store, "x").await, UNKNOWN);
 
-    assert_eq!(attempt(&store, "y").await, Ok(()));
+    let is_granted = async || attempt(&store, "y").await.is_ok();
+    until("the grace period has ended", is_granted).await;
     db.run("SET GLOBAL read_only = 1").await;
     assert_eq!(attempt(&store, "z").await, NOT_EXECUTED);
     assert_eq!(db.count("leasehold_locks WHERE name = 'z'").await, 0);

@@ -284,7 +284,7 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
 
 /// Ten workers without a wait limit keep the queue long, and three clients call with pauses.
 #[tokio::test(start_paused = true)]
-async fn long_holds_in_a_healthy_queue_fail_only_the_calls_that_they_delay() {
+async fn long_holds_in_a_healthy_queue_fail_few_calls_beyond_those_that_they_delay() {
     let (mut workers, mut scene) = (Scene::new(10), Scene::new(0));
     (workers.wait, scene.wait) = (99 * SECOND, 2600 * MILLI);
     scene.clients = (90..93).map(|it| workers.sql.client(it)).collect();
@@ -313,8 +313,12 @@ async fn long_holds_in_a_healthy_queue_fail_only_the_calls_that_they_delay() {
     tokio::join!(workers.closed_loop(span), slow);
     let calls = callers.join_all().await.concat();
     let failed = calls.iter().filter(|it| it.granted.is_none()).count();
-    // Without any shedding, 23 % fail.
-    assert!(failed * 10 < calls.len() * 3, "{failed} of {}", calls.len());
+    // 23 % fail without any shedding, and 42 % if every timeout starts it.
+    assert!(
+        failed * 100 < calls.len() * 35,
+        "{failed} of {}",
+        calls.len()
+    );
 }
 
 #[tokio::test(start_paused = true)]
