@@ -296,8 +296,8 @@ impl Leases {
         }
         let seconds = seconds(ttl);
         let sent = clock.now();
-        let longer = i64::try_from(longer(seconds)).unwrap_or(i64::MAX);
-        let (id, granted) = store.grant(longer).await?;
+        let asked = i64::try_from(asked(seconds)).unwrap_or(i64::MAX);
+        let (id, granted) = store.grant(asked).await?;
         if u64::try_from(granted).is_ok_and(|granted| granted < seconds) {
             let message = format!("etcd gives a lease of {granted} s where {seconds} s are needed");
             return Err(Failure::new(ErrorKind::Protocol, Sent::No, message));
@@ -400,6 +400,16 @@ pub(super) fn told(left: Duration, ttl: Ttl) -> Duration {
 /// How long a lease is to be on which a lock can have so many seconds.
 const fn longer(seconds: u64) -> u64 {
     seconds + seconds.div_ceil(10)
+}
+
+/// The lease to ask for. Only a minimum hold outlasts the longest TTL. It gets little extra, because a
+/// job's record is dated by the time that it has left, and that stands still during the extra time.
+fn asked(seconds: u64) -> u64 {
+    const EXTRA_FOR_HOLDS: u64 = 10;
+    match seconds > Ttl::MAX.get().as_secs() {
+        true => seconds + EXTRA_FOR_HOLDS,
+        false => longer(seconds),
+    }
 }
 
 fn span(seconds: i64) -> Duration {
