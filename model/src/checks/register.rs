@@ -159,28 +159,30 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
             EXCLUSION,
         ),
         (
-            "an acquire ignores the grace period",
-            broken(Mutant::GrantsInGrace, FAILOVER),
-            EXCLUSION,
-        ),
-        (
-            "a holder renews after the grace period",
-            broken(Mutant::EndsGraceEarly, FAILOVER),
-            EXCLUSION,
-        ),
-        (
-            "no lease is reclaimed",
-            broken(Mutant::NeverReclaims, FAILOVER),
-            KEPT,
-        ),
-        (
             "who watches forgets what it has seen",
             broken(Mutant::ForgetsExpiries, Register::DESIGN),
             PROGRESS,
         ),
     ];
-    let explored = models.into_iter();
+    let explored = models.into_iter().chain(broken_failovers());
     explored
         .map(|(name, model, property)| explore(name, model, &[property], effort))
         .collect()
+}
+
+fn broken_failovers() -> [(&'static str, Register, &'static str); 3] {
+    let broken = |mutant| Register { mutant, ..FAILOVER };
+    [
+        (
+            "an acquire ignores the grace period",
+            broken(Mutant::GrantsInGrace),
+            EXCLUSION,
+        ),
+        (
+            "a holder renews after the grace period",
+            broken(Mutant::EndsGraceEarly),
+            EXCLUSION,
+        ),
+        ("no lease is reclaimed", broken(Mutant::NeverReclaims), KEPT),
+    ]
 }

@@ -1,9 +1,6 @@
 //! Locks while a standby takes over, on PostgreSQL, behind PgBouncer and on MariaDB.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use leasehold::{
     Client, Guard, Renew,
@@ -117,14 +114,7 @@ async fn lose_to_a_rival<S: Replicated>(mut servers: S) {
     let guard = hold(&client, "x").await;
     let next = hold(&connect_with_defaults(&standby).await, "x").await;
     servers.fail_over();
-    let began = Instant::now();
     timeout(SOON, guard.lost()).await.expect("it is told");
-    let thread = thread::current();
-    eprintln!(
-        "{:?}: the holder was told after {:.1?}",
-        thread.name(),
-        began.elapsed()
-    );
     assert!(next.fencing_token() > guard.fencing_token());
     next.release().await.unwrap();
 }

@@ -212,10 +212,15 @@ impl Session {
                 self.connection = Some(connection);
                 continue;
             }
-            spawn(takeover::drain(connection, work.take_in_doubt()));
-            for statement in work.batches.into_iter().flatten().rev() {
-                self.inbox.waiting.push_front(Order::Execute(statement));
-            }
+            self.abandon(connection, work);
+        }
+    }
+
+    /// Leaves the statements that may have had an effect on `connection`, and queues the others again.
+    fn abandon(&mut self, connection: Box<Connection>, mut work: Work) {
+        spawn(takeover::drain(connection, work.take_in_doubt()));
+        for statement in work.batches.into_iter().flatten().rev() {
+            self.inbox.waiting.push_front(Order::Execute(statement));
         }
     }
 
