@@ -151,8 +151,9 @@ impl OncePer {
 
     /// With `true`, a scheduled call of a cron job is skipped if an earlier run still holds the lock
     /// when its [wait](Self::with_wait) ends. The record does not count that as a miss, but is
-    /// [overdue](crate::JobRecord::due_at) if it goes on for too long. Default: `false`, and the call fails with `Busy`. It also fails if that run is not seen to renew its
-    /// lease before the deadline.
+    /// [overdue](crate::JobRecord::due_at) if it goes on for too long. Default: `false`, and the call
+    /// fails with `Busy`. It also fails if that run is not seen to renew its lease before the
+    /// deadline.
     pub const fn with_skip_if_busy(mut self, skip: bool) -> Self {
         self.skip_if_busy = skip;
         self
