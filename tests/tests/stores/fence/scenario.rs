@@ -74,16 +74,16 @@ pub(crate) fn other_lock(fixture: &Fixture) {
 pub(crate) fn lost_guard(fixture: &Fixture) {
     run(async {
         let memory = Memory::new();
-        let lock = Client::new(memory.clone()).unwrap().lock("lost");
+        let lock = Client::new(memory.clone()).unwrap().lock("expired");
         let lock = lock.with_ttl(Duration::from_secs(600));
         let lost = lock.acquire().await.unwrap();
         memory.advance(2 * lost.ttl().get());
         with_fence!(&fixture.place, fence => {
-            let first = fence.claim("lost", &lost).await.map(drop);
+            let first = fence.claim("expired", &lost).await.map(drop);
             assert!(matches!(first, Err(Error::Lost(_))), "{first:?}");
             let successor = lock.acquire().await.unwrap();
-            fence.claim("lost", &successor).await.map(drop).unwrap();
-            let second = fence.claim("lost", &lost).await.map(drop);
+            fence.claim("expired", &successor).await.map(drop).unwrap();
+            let second = fence.claim("expired", &lost).await.map(drop);
             assert!(matches!(second, Err(Error::Stale { .. })), "{second:?}");
         });
     });

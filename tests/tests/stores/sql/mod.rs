@@ -51,7 +51,8 @@ async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
 
 /// The statements under "Setup" on a store's page: its schema, then its permissions.
 fn documented_setup(page: &str) -> String {
-    let (setup, _) = page.split_once("\n## Example").unwrap();
+    let mut sections = page.split("\n## ");
+    let setup = sections.find(|it| it.starts_with("Setup\n")).unwrap();
     let blocks = setup.split("```sql\n").skip(1);
     blocks.map(|it| it.split_once("```").unwrap().0).collect()
 }
