@@ -62,8 +62,7 @@ pub(super) async fn check_pauses(client: &Client) {
     let records = client.jobs("").await.unwrap();
     let pauses = records.iter().map(|it| Some(&*it.pause.as_ref()?.by));
     assert_eq!(Vec::from_iter(pauses), [Some("web-1"), None]);
-    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
-    let cron = Cron::new(&expression, "UTC").unwrap();
+    let cron = restored_schedule();
     for (name, runs) in [("report é", false), ("sync", true)] {
         assert_eq!(client.job_pause(name).await.unwrap().is_none(), runs);
         let guard = client.lock(name).cron(cron.clone()).call().await;
@@ -93,8 +92,7 @@ pub(super) async fn check_crontab_and_long_pauses(client: &Client, restored_at: 
     assert_near(report.pause.as_ref().unwrap().until, end);
     assert_near(report.due_at, end + Duration::from_secs(37));
 
-    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
-    let cron = Cron::new(&expression, "UTC").unwrap();
+    let cron = restored_schedule();
     for (name, runs) in [("report é", false), ("new-line", false), ("other", true)] {
         let guard = client.lock(name).cron(cron.clone()).call().await;
         assert_eq!(guard.unwrap().into_run().is_some(), runs, "{name}");
@@ -127,10 +125,54 @@ pub(super) async fn check_last_failures(client: &Client) {
     }
 }
 
+/// Of the overlapping runs of `report é`, one has succeeded, one was killed, and one is running. For two
+/// hours, two commands have competed for `backup`, and two schedules for `zones`.
+pub(super) async fn check_overlaps_and_conflicts(client: &Client) {
+    let records = client.jobs("").await.unwrap();
+    let [backup, report, zones] = &*records else {
+        panic!("{records:?}");
+    };
+    for (run, outcome, token) in [
+        (
+            &report.last_success,
+            JobOutcome::Succeeded,
+            1_799_176_682_197_990,
+        ),
+        (
+            &report.last_failure,
+            JobOutcome::Crashed,
+            1_799_176_742_229_338,
+        ),
+        (
+            &report.overlapping_run,
+            JobOutcome::Running,
+            1_799_176_802_820_843,
+        ),
+    ] {
+        let run = run.as_ref().map(|it| (it.outcome, it.fencing_token.get()));
+        assert_eq!(run, Some((outcome, token)), "{report:?}");
+    }
+    assert!(backup.command_conflict, "{backup:?}");
+    assert_eq!(zones.conflicting_schedules, ["18-21 * * * * UTC"]);
+    assert!(!zones.is_healthy() && !zones.has_failed(), "{zones:?}");
+}
+
+/// The server has restarted since the latest occurrence of a job without a marker.
+pub(super) async fn check_unconfirmed(client: &Client) {
+    let job = client.lock("other").cron(restored_schedule());
+    let error = job.call().await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("has restarted"), "{error}");
+}
+
+/// A schedule whose latest occurrence is that of the restored markers.
+fn restored_schedule() -> Cron {
+    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
+    Cron::new(&expression, "UTC").unwrap()
+}
+
 /// `report` has a final marker, and `sync` those of failed attempts.
 async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
-    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
-    let cron = Cron::new(&expression, "UTC").unwrap();
+    let cron = restored_schedule();
     let call = async |name: &str, retry_failed: bool| {
         let job = client.lock(name).cron(cron.clone());
         job.with_retry_failed(retry_failed)

@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use leasehold::{
-    FencingToken, Lease, Mode, Status,
+    ErrorKind, FencingToken, Lease, Mode, Status,
     fence::{Claim, Fence},
 };
 use leasehold_testkit::servers::{
@@ -99,6 +99,28 @@ async fn the_last_failure_of_a_job_that_has_recovered() {
     let server = [RedisServer::start()];
     restore::redis(&server, "bf539bf6/redis");
     jobs::check_last_failures(&connect(&server[0].url()).await).await;
+}
+
+#[tokio::test]
+async fn overlapping_runs_and_lasting_conflicts() {
+    let server = [RedisServer::start()];
+    restore::redis(&server, "0.2.0/redis");
+    jobs::check_overlaps_and_conflicts(&connect(&server[0].url()).await).await;
+}
+
+#[tokio::test]
+async fn an_adoption_marker_and_the_epoch_of_a_restarted_redis() {
+    let server = [RedisServer::start()];
+    restore::redis(&server, "0.2.0/redis");
+    let epoch = || server[0].cli(&["GET", "lock:{3560}~fence:epoch"]);
+    let restored = epoch();
+    let client = connect(&server[0].url()).await;
+    let fixture = restore::fixture("0.2.0/redis");
+    let lease: Lease = fixture["lease"].as_str().unwrap().parse().unwrap();
+    let error = client.adopt(lease).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Busy, "{error}");
+    jobs::check_unconfirmed(&client).await;
+    assert_eq!(epoch(), restored);
 }
 
 #[test]
