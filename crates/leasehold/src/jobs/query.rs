@@ -106,8 +106,7 @@ impl Client {
         Ok(self.job_listing(prefix).await?.warn_of_damage().records)
     }
 
-    /// Like [`jobs`](Self::jobs), and also names the jobs whose records are damaged. SQL databases,
-    /// buckets and Kubernetes do not list those.
+    /// Like [`jobs`](Self::jobs), and also names the jobs whose records are damaged.
     ///
     /// # Errors
     ///

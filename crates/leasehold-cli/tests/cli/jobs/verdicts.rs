@@ -70,6 +70,11 @@ fn a_damaged_record_hides_no_other(store: &Store, damage: impl Fn()) {
     }
     damage();
     assert_eq!(ask(store, "jobs --json").json()["jobs"][0]["name"], "job");
+    let said = ask(store, "jobs --check");
+    assert!(
+        said.code() == 2 && said.stderr.contains("record of a is damaged"),
+        "{said:?}"
+    );
     let said = ask(store, "jobs a job --json");
     assert_eq!((said.code(), &said.json()["damaged"]), (2, &json!(["a"])));
     assert_eq!(said.json()["jobs"][0]["name"], "job");
@@ -89,11 +94,6 @@ fn a_damaged_record_in_a_file_hides_no_other() {
         );
         assert_eq!(said.code(), 0, "{said:?}");
     });
-    let said = ask(store, "jobs --check");
-    assert!(
-        said.code() == 2 && said.stderr.contains("record of a is damaged"),
-        "{said:?}"
-    );
 }
 
 #[test]

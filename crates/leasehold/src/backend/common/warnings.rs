@@ -58,10 +58,8 @@ impl Acknowledged {
         };
         let splits_word =
             prefix.ends_with(char::is_alphanumeric) && rest.starts_with(char::is_alphanumeric);
-        // The user cannot change the names of job records and markers.
-        let reserved = ["leasehold-job.", "leasehold-run.", "leasehold-adopted."];
-        let is_reserved = reserved.iter().any(|it| name.starts_with(it));
-        if splits_word || is_reserved || self.0.contains(DOUBLE_PREFIX) {
+        // The user cannot change a reserved name.
+        if splits_word || is_reserved(name) || self.0.contains(DOUBLE_PREFIX) {
             return;
         }
         // Never waits: in a forked child the mutex may stay locked.
@@ -110,4 +108,10 @@ fn is_new(message: &str) -> bool {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     // Never waits: in a forked child the mutex may stay locked.
     (LOGGED.try_lock()).map_or(true, |mut it| it.insert(message.into()))
+}
+
+/// Whether `name` is that of a job's record or of a marker.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    let reserved = ["leasehold-job.", "leasehold-run.", "leasehold-adopted."];
+    reserved.iter().any(|it| name.starts_with(it))
 }

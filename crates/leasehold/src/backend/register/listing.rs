@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use leasehold_core::{Holder, HolderKind};
+
 use super::{
     interface::{Found, Register},
     store::{Shared, closed},
 };
 use crate::{
-    backend::{Cursor, Failure, Name, ScanStep, Status},
+    backend::{Cursor, Failure, Name, ScanStep, Status, common::warnings::is_reserved},
     error::ErrorKind,
     task::spawn_on,
 };
@@ -46,23 +48,29 @@ impl<R: Register> Shared<R> {
             // It bypasses the check for rollbacks, because this process may have written since.
             let age = found.age;
             let known = self.parse(Some(found));
-            entries.extend(listed(known.map(|it| self.status_of(&name, &it, age)))?);
+            let status = known.map(|it| self.status_of(&name, &it, age));
+            entries.extend(listed(&name, status)?);
         }
         for names in unread.chunks(AT_A_TIME) {
             let read = |name: &Name| spawn_on(&self.runtime, Arc::clone(self).status(name.clone()));
-            for read in Vec::from_iter(names.iter().map(read)) {
-                entries.extend(listed(read.await.unwrap_or_else(|_| Err(closed())))?);
+            for (name, read) in names.iter().zip(Vec::from_iter(names.iter().map(read))) {
+                entries.extend(listed(name, read.await.unwrap_or_else(|_| Err(closed())))?);
             }
         }
         Ok(entries)
     }
 }
 
-fn listed(status: Result<Status, Failure>) -> Result<Option<Status>, Failure> {
+fn listed(name: &Name, status: Result<Status, Failure>) -> Result<Option<Status>, Failure> {
     match status {
         Ok(status) => Ok(Some(status).filter(|it| !it.is_free() || !it.waiters.is_empty())),
-        // What others keep there is no lock. A rejected read has a source.
-        Err(it) if it.kind() == ErrorKind::Invalid && it.source().is_none() => Ok(None),
+        // What others keep there is no lock, but a check of all jobs must see a damaged record.
+        // A rejected read has a source.
+        Err(it) if it.kind() == ErrorKind::Invalid && it.source().is_none() => {
+            let holder = Holder::foreign(HolderKind::WrongType, String::new(), None);
+            let damaged = Status::new(name.as_str().into(), vec![holder], Vec::new());
+            Ok(is_reserved(name.as_str()).then_some(damaged))
+        }
         Err(failure) => Err(failure),
     }
 }
