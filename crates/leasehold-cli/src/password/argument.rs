@@ -54,9 +54,14 @@ pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<()
     Err(Problem::usage(message).hint(REMEDY))
 }
 
-/// Whether `url` has a password. A user without one is masked too, but is no secret.
+/// Whether `url` has a password. A user without one is masked too, and so are options such as
+/// `get-server-public-key=true` and `key=/tls/client`, but they are no secrets.
 pub(crate) fn is_in(url: &str) -> bool {
-    let shown = without_password(url);
+    let is_plain = |value: &str| matches!(value, "" | "true" | "false") || value.starts_with('/');
+    let (address, query) = url.split_once('?').unwrap_or((url, ""));
+    let mut options = Vec::from_iter(query.split('&'));
+    options.retain(|it| !it.split_once('=').is_some_and(|(_, value)| is_plain(value)));
+    let shown = without_password(&format!("{address}?{}", options.join("&")));
     shown.contains(":***") || shown.contains("=***")
 }
 

@@ -100,7 +100,8 @@ fn a_password_in_the_url_option_is_refused_if_a_parent_keeps_showing_it() {
         "{said:?}"
     );
     let remedy = format!("--url {} --password-file password", store.url());
-    for options in [&remedy, "--url $URL"] {
+    let empty = remedy.replace(" --password", "?password= --password");
+    for options in [&remedy, &empty, "--url $URL"] {
         let said = in_shell(options);
         assert_eq!((said.code(), &*said.stdout), (0, "ran\n"), "{said:?}");
     }

@@ -23,7 +23,8 @@ pub(super) fn find(crontab: &Crontab) -> Vec<Finding> {
             let message = "the runner ignores MAILTO, so an error in a job's output alerts nobody";
             let hint = "move the line to the crontab that calls leasehold crontab run --once, or \
                         replace it with LEASEHOLD_ON_FAILURE=COMMAND, which sees only the exit \
-                        status, so that a pipeline needs SHELL=/bin/bash and set -o pipefail";
+                        status, so that a pipeline needs SHELL=/bin/bash and set -o pipefail; if \
+                        your own commands read MAILTO, rename it";
             found.push(Finding::new(variable.line, message, hint));
         } else if expects_expansion(variable, crontab) {
             let name = escape(&variable.name.to_string_lossy());
@@ -45,7 +46,8 @@ pub(super) fn find(crontab: &Crontab) -> Vec<Finding> {
 }
 
 fn in_command(job: &Job, crontab: &Crontab) -> Vec<Finding> {
-    let (command, mut found) = (&String::from_utf8_lossy(&job.command), Vec::new());
+    let command = String::from_utf8_lossy(&job.command);
+    let (command, mut found) = (shell::without_comment(&command), Vec::new());
     if shell::tests_hostname(command) {
         let message =
             "the command tests the host's name, so it does nothing when another host runs it";

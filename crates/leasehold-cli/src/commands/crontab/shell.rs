@@ -146,12 +146,22 @@ pub(super) fn calls_leasehold(command: &str) -> bool {
 
 /// Whether `command` spells out a password in Leasehold's `--url`.
 pub(super) fn has_password_in_url(command: &str) -> bool {
-    let command = command.replace("--url=", "--url ");
-    let own = words(&command).skip_while(|it| basename(it) != "leasehold");
-    let own = Vec::from_iter(own.take_while(|it| *it != "--"));
+    let command = command.replace("--url=", "--url ").replace("&&", ";");
     let is_secret = |url: &str| !url.contains('$') && password::is_in(url);
-    own.windows(2)
-        .any(|it| it[0] == "--url" && is_secret(it[1]))
+    command.split([';', '|']).any(|simple| {
+        let own = words(simple).skip_while(|it| basename(it) != "leasehold");
+        let own = Vec::from_iter(own.take_while(|it| !["--", "-c", "--command"].contains(it)));
+        own.windows(2)
+            .any(|it| it[0] == "--url" && is_secret(it[1]))
+    })
+}
+
+/// `command` without the comment at its end.
+pub(super) fn without_comment(command: &str) -> &str {
+    let start = command.replace('\t', " ").find(" #");
+    let is_unquoted = |before: &&str| shlex::split(before).is_some();
+    let before = start.map(|it| &command[..it]);
+    before.filter(is_unquoted).unwrap_or(command)
 }
 
 pub(super) fn is_builtin(word: &str) -> bool {

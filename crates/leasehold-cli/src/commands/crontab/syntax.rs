@@ -2,10 +2,13 @@
 //!
 //! No error quotes its line, which may contain a password.
 
+use std::sync::LazyLock;
+
+use clap::Args;
 use leasehold::Cron;
 
 use super::invisible;
-use crate::exit::Problem;
+use crate::{cli::Run, exit::Problem};
 
 pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 pub(super) const ANNOTATION: &str = "leasehold:";
@@ -27,7 +30,7 @@ pub(super) enum Kind<'a> {
     /// It looks like a comment or a blank line, and has an invisible character that deserves a note.
     Noted(Problem),
     Hidden(HiddenVariable),
-    /// A comment between an annotation and its job that begins with an option.
+    /// A comment between an annotation and its job that begins with one of a job's options.
     StrayOptions,
 }
 
@@ -163,8 +166,16 @@ fn annotation(comment: &[u8]) -> Option<&[u8]> {
         .then_some(rest)
 }
 
+/// Another program's option, such as rsync's `--delete`, may begin a remark.
 fn begins_with_option(comment: &[u8]) -> bool {
-    matches!(skip_blanks(comment), [b'-', b'-', b'a'..=b'z', ..])
+    static RUN: LazyLock<clap::Command> =
+        LazyLock::new(|| Run::augment_args(clap::Command::new("run")));
+    let (word, _) = split_word(skip_blanks(comment));
+    let Some(option) = word.strip_prefix(b"--") else {
+        return false;
+    };
+    let name = option.split(|&it| it == b'=').next();
+    (RUN.get_arguments()).any(|it| it.get_long().map(str::as_bytes) == name)
 }
 
 /// The error for a comment that only looks like an annotation.

@@ -14,6 +14,12 @@ fn a_line_that_hides_undone_work_still_runs_but_fails_import_and_both_checks() {
         ("PATH=$PATH:/opt/bin\n", "echo ran", "expands no variable"),
         ("A=/srv\nB=${A}/log\n", "echo ran", "value of B"),
         ("", "echo ran; false &", "whatever becomes of its work"),
+        ("", "echo ran; : ' #' &", "whatever becomes of its work"),
+        (
+            "",
+            "echo ran; false & # fast",
+            "whatever becomes of its work",
+        ),
         (
             "",
             "echo ran || leasehold --url=redis://:pw@h list",
@@ -49,6 +55,25 @@ fn lines_that_only_resemble_those_pass() {
     for check in ["crontab check", "jobs --check --crontab"] {
         let said = ask(store, check);
         assert_eq!((said.code(), &*said.stderr), (0, ""));
+    }
+}
+
+#[test]
+fn remarks_and_the_options_of_other_programs_are_no_mistakes() {
+    let store = &Store::new();
+    for (name, command) in [
+        ("a\n# --delete removes old files", "rsync --delete a b"),
+        ("a", "./report\t# not with &> or a final &"),
+        ("a", "leasehold run b -c 'migrate --url mysql://u:pw@h'"),
+        ("a", "cd /opt/leasehold && migrate --url mysql://u:pw@h"),
+        (
+            "a",
+            "leasehold --url mysql://h/db?get-server-public-key=true list",
+        ),
+    ] {
+        write(store, &job(name, "@yearly", command));
+        let said = ask(store, "crontab check");
+        assert_eq!(said.code(), 0, "{command}: {said:?}");
     }
 }
 
