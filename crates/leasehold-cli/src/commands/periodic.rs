@@ -157,8 +157,8 @@ impl<'a> Job<'a> {
 
     fn problem(&self, error: Error) -> Problem {
         let name = error.lock_name().unwrap_or(self.name).to_owned();
-        // No option helps a late start whose record is gone.
-        let has_no_remedy = self.options.is_late_start && error.holder().is_none();
+        // No option helps if the store has lost the job's record or its marker.
+        let has_no_remedy = error.holder().is_none();
         let mut problem = Problem::from(error);
         if problem.kind() == ErrorKind::Busy {
             let options = self.options;

@@ -151,3 +151,15 @@ fn a_blocked_line_and_one_that_waits_for_its_background_process_name_the_option(
     assert!(!runner.end().stderr.contains("--leave-daemons"));
     assert_eq!(earlier.end().code(), 0);
 }
+
+#[test]
+fn an_occurrence_that_a_restart_has_left_unconfirmed_gets_no_advice_about_overlaps() {
+    let server = RedisServer::start_with(&["--appendonly", "no"]);
+    // The key of an earlier process makes this one a restarted server.
+    server.cli(&["SET", "lock:{3560}~fence:epoch", "earlier@1@0@0"]);
+    let schedule = minutes_ago(5);
+    let options = ["--cron", &schedule, "--timezone=UTC", "-c", "true"];
+    let said = Store::at(&server.url()).ask(["run", "job"].into_iter().chain(options));
+    assert_eq!(said.code(), 124, "{said:?}");
+    assert!(said.stderr.ends_with("run it with --now\n"), "{said:?}");
+}
