@@ -3,7 +3,7 @@
 //! Three processes, each the parent of the next: the *wrapper*, which is this one, renews the lock
 //! and decides; the [`guard`] process starts the command and ends it, also when the wrapper is
 //! killed or stopped; the command is last. Both of the first two can find and end what the command
-//! leaves behind: see [`tree`].
+//! leaves behind: see [`process_tree`].
 //!
 //! With a controlling terminal the command stays in the caller's process group, as under
 //! `flock(1)`. Without one it leads its own group, so that a signal from a supervisor reaches it

@@ -32,7 +32,8 @@ pub(crate) fn check(source: &str, prefix: &str) -> Result<(), Failure> {
 pub fn check_prefix_variable(value: &str) -> Result<(), Failure> {
     if value.is_empty() && std::env::var_os(PREFIX_IS_EMPTY).is_none() {
         return Err(Failure::invalid("LEASEHOLD_PREFIX is set and empty").with_hint(
-            "set it to the prefix, or unset it; for an empty prefix, also add ?prefix= to the URL",
+            "set it to the prefix, or unset it; for an empty prefix on Redis, etcd or ZooKeeper, \
+             also add ?prefix= to the URL",
         ));
     }
     check("LEASEHOLD_PREFIX", value)
