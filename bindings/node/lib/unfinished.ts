@@ -4,7 +4,7 @@ import { isPromise } from 'node:util/types'
 import { tag } from './arguments'
 
 /** @internal Whether `refuseUnfinished` has anything to look at. */
-export function mayBeUnfinished(result: unknown): boolean {
+export function mayBeUnfinished(result: unknown): result is object {
   return typeof result === 'object' && result !== null
 }
 
@@ -32,11 +32,15 @@ export async function refuseUnfinished(result: unknown): Promise<void> {
 
 function lazyKind(value: unknown): string {
   if (!mayBeUnfinished(value)) return ''
-  const { subscribe, pipe, then } = value as Record<string, unknown>
-  if (typeof subscribe === 'function' && typeof pipe === 'function') return 'an Observable'
+  if (hasMethod(value, 'subscribe') && hasMethod(value, 'pipe')) return 'an Observable'
   // A query of Prisma or Knex starts only when it is awaited.
-  if (typeof then === 'function') return 'queries that nobody has awaited'
+  if (hasMethod(value, 'then')) return 'queries that nobody has awaited'
   const type = tag(value)
   if (type.endsWith('Generator')) return 'a generator'
   return type.endsWith('Iterator Helper') ? 'a lazy iterator' : ''
+}
+
+/** If asked for a property that it lacks, a mock invents it, and a strict proxy throws. */
+function hasMethod(value: object, name: string): boolean {
+  return name in value && typeof Reflect.get(value, name) === 'function'
 }

@@ -235,3 +235,15 @@ test('work that is returned unfinished is refused', async (locks) => {
   ])
     assert.equal(await run(result), result)
 })
+
+test('a mock or a strict proxy is not taken for unfinished work', async (locks) => {
+  const proxy = (get) =>
+    new Proxy(
+      {},
+      { get: (_, key) => (key === 'then' || typeof key === 'symbol' ? null : get(key)) },
+    )
+  for (const result of [proxy(() => () => {}), proxy(assert.fail)]) {
+    assert.equal(await locks.lock('job').run(() => result), result)
+    assert.equal((await locks.lock('job').run(() => [result]))[0], result)
+  }
+})
