@@ -5,6 +5,8 @@ import warnings
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import timedelta
+from types import MappingProxyType
+from unittest.mock import Mock
 
 import leasehold
 from leasehold import Busy, Invalid, Lost
@@ -184,6 +186,27 @@ class Misuse(Case):
             self.assertRaisesRegex(TypeError, "after the release", identity, result)
         for result in (done, [done], (), {"a": [1]}, "text", range(3), iter([1])):
             self.assertIs(identity(result), result)
+
+    def test_a_result_is_inspected_without_running_its_code(self) -> None:
+        class Attributes(dict[str, object]):
+            values = None  # as in a dict whose keys are also its attributes
+
+        class Pages(list[object]):
+            __iter__ = Mock(side_effect=AssertionError("it fetches a page"))
+
+        identity = self.locks.locked("job")(lambda it: it)
+        for result in (Attributes(values=[1]), Pages([1]), Mock(spec=dict), Mock(spec=list)):
+            self.assertIs(identity(result), result)
+        for result in (Attributes(values=Future()), Pages([Future()])):
+            self.assertRaisesRegex(TypeError, "after the release", identity, result)
+
+    def test_an_error_whose_args_are_its_own_passes_through(self) -> None:
+        class CommandFailed(Exception):
+            args = MappingProxyType({"verbose": True})
+
+        with self.assertRaises(CommandFailed), self.locks.lock("job"):
+            raise CommandFailed
+        self.assertTrue(self.is_free())
 
     def test_a_standby_ignores_the_default_wait_of_its_client(self) -> None:
         with leasehold.connect("memory:", wait=0) as locks, ThreadPoolExecutor(1) as pool:

@@ -3,7 +3,15 @@
 import functools
 import re
 import sys
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Iterator,
+)
 from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
 from contextvars import ContextVar
 from itertools import starmap
@@ -29,7 +37,14 @@ _DEFERRED = (
     ContextDecorator,
     AsyncContextDecorator,
 )
-_COLLECTIONS = (list, tuple, set, frozenset, dict)
+# A subclass may replace these methods with a key of that name, or with a query.
+_COLLECTIONS: dict[type, Callable[[Any], Iterable[Any]]] = {
+    dict: dict.values,
+    list: list.__iter__,
+    tuple: tuple.__iter__,
+    set: set.__iter__,
+    frozenset: frozenset.__iter__,
+}
 
 _current: ContextVar[Guard] = ContextVar("leasehold.guard")
 
@@ -189,17 +204,14 @@ async def _run_async(guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
 
 def _finished(result: T) -> T:
     """Refuses work that is still to come, also among the items of a collection."""
-    value = cast(Any, result)
-    items = value.values() if isinstance(value, dict) else value
-    items = items if isinstance(value, _COLLECTIONS) else [value]
     asyncio, threads = sys.modules.get("asyncio"), sys.modules.get("concurrent.futures")
     futures = tuple(it.Future for it in (asyncio, threads) if it)
     observable = getattr(sys.modules.get("reactivex"), "Observable", ())
     # Other awaitables, such as ORM rows, are data.
     lazy = (Coroutine, *futures, *_DEFERRED, observable)
-    if not (kinds := {it for it in set(map(type, items)) if issubclass(it, lazy)}):
+    if not (kinds := {it for it in set(map(type, _items(result))) if issubclass(it, lazy)}):
         return result
-    found = (it for it in items if type(it) in kinds)
+    found = (it for it in _items(result) if type(it) in kinds)
     if not (unfinished := [it for it in found if not (isinstance(it, futures) and it.done())]):
         return result
     for it in unfinished:
@@ -211,6 +223,13 @@ def _finished(result: T) -> T:
         f"the function returned a {type(unfinished[0]).__name__}, which would run after the "
         "release: wait for it or consume it inside the function"
     )
+
+
+def _items(result: object) -> Iterable[Any]:
+    for kind in type(result).__mro__:
+        if items := _COLLECTIONS.get(kind):
+            return items(result)
+    return [result]
 
 
 @contextmanager

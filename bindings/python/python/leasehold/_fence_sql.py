@@ -244,14 +244,10 @@ def _has_code(error: BaseException | None, *codes: str | int) -> bool:
 def explain_idle_timeout(error: BaseException) -> None:
     """Name the option on the driver's error for a transaction that PostgreSQL found idle."""
     hint = "hint: if a claim set this timeout, raise it with claim(..., idle_timeout=...)"
-    if "idle-in-transaction timeout" in _text(error) and hint not in getattr(
-        error, "__notes__", ()
-    ):
-        error.add_note(hint)
-
-
-def _text(error: BaseException) -> str:
-    return error.args[0] if error.args and isinstance(error.args[0], str) else ""
+    match error.args:
+        case [str(text), *_] if "idle-in-transaction timeout" in text:
+            if hint not in getattr(error, "__notes__", ()):
+                error.add_note(hint)
 
 
 def stale(name: str, token: int, seen: int) -> Stale:
