@@ -108,7 +108,7 @@ fn python_transactions() {
     let mariadb = MariadbServer::start();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
         .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
-        .arg("transactions"));
+        .args(["transactions", "earlier_reads"]));
 }
 
 #[test]

@@ -2,13 +2,12 @@
 
 import asyncio
 import contextvars
-import os
 import threading
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing, suppress
-from typing import Any
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
+from dataclasses import dataclass
 
 import django
 import pymysql
@@ -19,15 +18,14 @@ from django.conf import settings
 from django.db import connections, models, transaction
 from django.test import TestCase
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, deferred, mapped_column, registry
+from sqlalchemy.orm import Session
 
 import leasehold.redis
+from bank import MYSQL, Account, Bank
 from leasehold import Guard, Invalid
-from leasehold.fence import claim, claim_async, create_table
+from leasehold.fence import claim, claim_async
 from projects import POSTGRES, database_entry
-from support import REDIS, TIMEOUT, Case
-
-MYSQL = os.environ["LEASEHOLD_TEST_MYSQL"]
+from support import REDIS, TIMEOUT
 
 pymysql.install_as_MySQLdb()
 settings.configure(DATABASES={"default": database_entry(POSTGRES), "mysql": database_entry(MYSQL)})
@@ -41,39 +39,10 @@ class DjangoAccount(models.Model):
         app_label, db_table = "shop", "accounts"
 
 
-class Base(DeclarativeBase):
-    pass
-
-
-class Account(Base):
-    __tablename__ = "accounts"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    balance: Mapped[int]
-    # A query of an object with an unloaded attribute reports a refresh, but reloads no column.
-    lazy = deferred(sa.select(sa.literal(1)).scalar_subquery())
-
-
 DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
 
 
-class Bank(Case):
-    database, driver = POSTGRES, "postgresql+psycopg"
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.address = sa.make_url(self.database).set(drivername=self.driver)
-        self.engine = sa.create_engine(self.address, isolation_level="READ COMMITTED")
-        self.addCleanup(self.engine.dispose)
-        with self.engine.begin() as db:
-            db.execute(sa.text("DROP TABLE IF EXISTS accounts, fences"))
-            Base.metadata.create_all(db)
-            create_table(db)
-            db.execute(sa.insert(Account).values(id=7, balance=0))
-
-    def balance(self) -> int:
-        with self.engine.connect() as db:
-            return int(db.scalar(sa.select(sa.func.sum(Account.balance))))
-
+class Transactions(Bank):
     def refused(self) -> AbstractContextManager[object]:
         return self.assertRaisesRegex(Invalid, "commit inside the lock, or call claim")
 
@@ -95,7 +64,7 @@ class Bank(Case):
             done.result()
 
 
-class Django(Bank):
+class Django(Transactions):
     alias = "default"
 
     def setUp(self) -> None:
@@ -242,15 +211,18 @@ class Django(Bank):
                     outer.atomic()(outer.locks.locked("a")(outer.deposit))()
                 self.assertEqual(outer.accounts.get().balance, 2)
 
-        result = unittest.TestSuite([Deposits()]).run(unittest.TestResult())
-        self.assertEqual((result.testsRun, result.errors, result.failures), (1, [], []))
+        # A fixture that several tests share has a block of its own around theirs.
+        for fixture in (nullcontext(), self.atomic()):
+            with fixture:
+                result = unittest.TestSuite([Deposits()]).run(unittest.TestResult())
+            self.assertEqual((result.testsRun, result.errors, result.failures), (1, [], []))
 
 
 class DjangoOnMysql(Django):
     alias, database, driver = "mysql", MYSQL, "mysql+pymysql"
 
 
-class SqlAlchemy(Bank):
+class SqlAlchemy(Transactions):
     def deposit(self, session: Session) -> None:
         session.get_one(Account, 7).balance += 1
 
@@ -295,6 +267,60 @@ class SqlAlchemy(Bank):
             self.deposit(session)
             session.commit()
         self.assertEqual(self.balance(), 1)
+
+    def test_an_error_that_takes_no_note_is_kept_too(self) -> None:
+        @dataclass(frozen=True)
+        class Rejected(Exception):
+            pass
+
+        with Session(self.engine) as session:
+            # unittest cannot report an error that has a frozen one as its context.
+            with self.assertRaises(Exception) as raised, self.locks.lock("a"):
+                self.deposit(session)
+                raise Rejected
+            self.assertIsInstance(raised.exception, Rejected)
+            self.assertTrue(self.is_free("a"))
+
+    def test_a_statement_that_changes_no_row_needs_no_commit(self) -> None:
+        nothing = DEPOSIT.where(Account.id == 8)
+        with self.engine.connect() as db:
+            with self.locks.lock("a"):
+                db.execute(nothing)
+                db.execute(sa.text("DELETE FROM accounts WHERE id = 8"))
+                if self.database == POSTGRES:
+                    db.execute(nothing.returning(Account.id))
+            with self.refused(), self.locks.lock("a"):
+                db.execute(DEPOSIT)
+                db.execute(nothing)
+
+    def test_a_write_counts_if_its_row_count_can_hide_it(self) -> None:
+        deposit = "UPDATE accounts SET balance = 1 RETURNING id"
+        sqlite = sa.create_engine("sqlite://")
+        self.addCleanup(sqlite.dispose)
+        Account.metadata.create_all(sqlite)
+        writes = [(sqlite, "INSERT INTO accounts VALUES (8, 0) RETURNING id")]
+        if self.database == POSTGRES:
+            writes += [(self.engine, f"WITH a AS ({deposit}) DELETE FROM accounts WHERE false")]
+            writes += [(self.engine, f"DELETE FROM accounts WHERE false; {deposit}")]
+        for engine, sql in writes:
+            with self.subTest(sql), engine.connect() as db, self.refused(), self.locks.lock("a"):
+                db.exec_driver_sql(sql).close()
+
+    def test_a_savepoint_s_rollback_undoes_only_its_own_writes(self) -> None:
+        def attempt(session: Session) -> None:
+            with suppress(KeyError), session.begin_nested():
+                session.execute(DEPOSIT)
+                raise KeyError
+
+        with Session(self.engine) as session:
+            with self.locks.lock("a"):
+                attempt(session)
+            session.commit()
+            with self.refused(), self.locks.lock("a"):
+                with session.begin_nested():
+                    session.execute(DEPOSIT)
+                attempt(session)
+        self.assertEqual(self.balance(), 0)
 
     def test_a_commit_a_claim_a_read_or_autocommit_passes(self) -> None:
         with Session(self.engine) as session:
@@ -368,174 +394,7 @@ class SqlAlchemyOnMysql(SqlAlchemy):
     database, driver = MYSQL, "mysql+pymysql"
 
 
-class EarlierReads(Bank):
-    """A request loads the account before it takes the lock, as for its authentication."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.session = self.enterContext(Session(self.engine))
-        self.account = self.session.get_one(Account, 7)
-
-    def deposit(self) -> None:
-        self.session.get_one(Account, 7).balance += 1
-        self.session.commit()
-
-    def test_an_update_of_an_object_that_the_session_did_not_reload_is_refused(self) -> None:
-        reads: list[Callable[[], Any]] = [
-            lambda: self.session.get(Account, 7),
-            lambda: self.session.scalar(sa.select(Account)),
-            lambda: (it := self.session.get(Account, 7), self.session.refresh(it, ["lazy"]))[0],
-            lambda: self.session.scalar(sa.select(Account).with_for_update()),
-        ]
-        for number, read in enumerate(reads):
-            self.session.refresh(self.account)
-            refused = self.assertRaisesRegex(Invalid, "Account .* call claim")
-            with self.subTest(number), refused, self.locks.lock("a"):
-                read().balance += 1
-                self.session.commit()
-            self.session.rollback()
-        self.assertEqual(self.balance(), 0)
-
-    def test_a_second_lock_is_refused_only_if_the_commit_expires_nothing(self) -> None:
-        self.session.commit()
-        deposit = self.locks.locked("a")(self.deposit)
-        deposit()
-        self.session.expire_on_commit = False
-        deposit()
-        self.assertRaisesRegex(Invalid, "before the lock", deposit)
-        self.assertEqual(self.balance(), 2)
-
-    def test_a_reload_under_the_lock_passes(self) -> None:
-        reloads: list[Callable[[Guard], object]] = [
-            lambda guard: claim(self.session, guard),
-            lambda _: self.session.refresh(self.account),
-            lambda _: self.session.expire_all(),
-            lambda _: self.session.commit(),
-            lambda _: self.session.get(Account, 7, populate_existing=True),
-        ]
-        for reload in reloads:
-            self.session.refresh(self.account)
-            with self.locks.lock("a") as guard:
-                self.session.get(Account, 7)
-                reload(guard)
-                self.deposit()
-        self.assertEqual(self.balance(), len(reloads))
-
-    def test_work_that_updates_nothing_that_it_has_read_passes(self) -> None:
-        with self.locks.lock("a"):
-            self.session.add(new := Account(id=8, balance=0))
-            self.session.flush()
-            self.session.get_one(Account, 8).balance += 1
-            self.account.balance = 10
-            self.session.commit()
-        self.session.refresh(self.account)
-        new.balance += 100
-        with self.locks.lock("a"):
-            self.session.get(Account, 7)
-            self.session.get(Account, 8)
-            self.session.commit()
-        self.assertEqual(self.balance(), 111)
-
-    def test_an_object_from_under_an_enclosing_lock_passes(self) -> None:
-        with self.locks.lock("account"):
-            self.session.refresh(self.account)
-            self.locks.locked("ledger")(self.deposit)()
-        self.assertEqual(self.balance(), 1)
-
-    def test_postgres_protects_a_transaction_at_repeatable_read(self) -> None:
-        strict = self.engine.execution_options(isolation_level="REPEATABLE READ")
-        with Session(strict) as self.session:
-            self.account = self.session.get_one(Account, 7)
-            self.locks.locked("a")(self.deposit)()
-        self.assertEqual(self.balance(), 1)
-
-    def test_an_update_that_the_database_computes_passes(self) -> None:
-        with self.locks.lock("a"):
-            self.session.get_one(Account, 7).balance = Account.balance + 1
-            self.session.commit()
-        self.assertEqual(self.balance(), 1)
-
-    def test_a_version_column_protects_its_object(self) -> None:
-        class Versioned:
-            balance: int
-
-        table = Account.__table__
-        registry().map_imperatively(
-            Versioned, table, version_id_col=table.c.balance, version_id_generator=False
-        )
-        account = self.session.get(Versioned, 7)
-        with self.locks.lock("a"):
-            self.session.get_one(Versioned, 7).balance += 1
-            self.session.commit()
-        self.assertEqual(account.balance, 1)
-
-    def test_shared_locks_the_option_and_a_test_s_session_are_not_checked(self) -> None:
-        for options in ({"shared": True}, {"permits": 2}, {"check_transaction": False}):
-            self.session.refresh(self.account)
-            self.locks.locked("a", **options)(self.deposit)()
-        with self.engine.connect() as db, db.begin(), Session(db) as self.session:
-            self.account = self.session.get_one(Account, 7)
-            self.locks.locked("a")(self.deposit)()
-        self.assertEqual(self.balance(), 4)
-
-
-class SnapshotsOnMysql(Bank):
-    """A request runs a query before it takes the lock, at the server's default isolation level."""
-
-    database, driver = MYSQL, "mysql+pymysql"
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.default = sa.create_engine(self.address)
-        self.addCleanup(self.default.dispose)
-
-    def deposit(self, engine: Any, *, commits_first: bool = False, locks_row: bool = False) -> None:
-        with Session(engine) as session:
-            session.scalar(sa.select(Account.id))
-            with self.locks.lock("a"):
-                if commits_first:
-                    session.commit()
-                session.get_one(Account, 7, with_for_update=locks_row or None).balance += 1
-                session.commit()
-
-    def test_an_update_from_a_snapshot_that_is_older_than_the_lock_is_refused(self) -> None:
-        self.assertRaisesRegex(Invalid, "READ COMMITTED", self.deposit, self.default)
-        self.assertEqual(self.balance(), 0)
-
-    def test_a_current_read_passes(self) -> None:
-        self.deposit(self.engine)
-        for level in ("AUTOCOMMIT", "READ COMMITTED"):
-            self.deposit(self.default.execution_options(isolation_level=level))
-        self.deposit(self.default, commits_first=True)
-        self.deposit(self.default, locks_row=True)
-        with Session(self.default) as session, self.locks.lock("a"):
-            session.get_one(Account, 7).balance += 1
-            session.commit()
-        self.assertEqual(self.balance(), 6)
-
-    def test_a_row_that_the_transaction_has_inserted_or_locked_passes(self) -> None:
-        with Session(self.default) as session:
-            session.scalar(sa.select(Account.id))
-            with self.locks.lock("a"):
-                session.add(new := Account(id=8, balance=0))
-                session.flush()
-                for account in (new, session.get_one(Account, 7, with_for_update=True)):
-                    session.refresh(account, None if account is new else ["lazy"])
-                    account.balance += 1
-                session.commit()
-        self.assertEqual(self.balance(), 2)
-
-    def test_a_claimed_transaction_passes(self) -> None:
-        with Session(self.default) as session:
-            session.connection()
-            with self.locks.lock("a") as guard:
-                claim(session, guard)
-                session.get_one(Account, 7).balance += 1
-                session.commit()
-        self.assertEqual(self.balance(), 1)
-
-
-class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
+class Asyncio(Transactions, unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         engine = create_async_engine(self.address.set(drivername="postgresql+asyncpg"))
         self.addAsyncCleanup(engine.dispose)

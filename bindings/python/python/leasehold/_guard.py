@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import warnings
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import NoReturn, Self
 
@@ -161,7 +162,8 @@ class Guard:
             return None
         refusal = writes.refusal()
         if refusal and error is not None and error is not writes.earlier_error:
-            error.add_note(str(refusal))
+            with suppress(AttributeError):  # a frozen dataclass
+                error.add_note(str(refusal))
             return None
         return refusal
 

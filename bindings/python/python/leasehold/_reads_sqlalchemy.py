@@ -91,18 +91,21 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
     readers = [
         it for it in watching.get() if state in _sources.get(it, ()) and it.excludes_others()
     ]
-    # A test binds its session to a connection, and shares it with the code under test.
-    if (
-        not readers
-        or mapper.version_id_col is not None
-        or isinstance(state.session.bind, engine.Connection)
-    ):
+    if not readers or mapper.version_id_col is not None or _is_test(state.session, connection):
         return
     for key in _replaced(state):
         # Of nested locks, any may be the one that protects the row.
         problems = [_problem(it, state, key, connection) for it in readers]
         if all(problems):
             raise refused(f"this {mapper.class_.__name__} {problems[0]}")
+
+
+def _is_test(session: Any, connection: Any) -> bool:
+    """A test gives its own session to the code under test, on its connection or in memory."""
+    url = connection.engine.url
+    if url.get_backend_name() == "sqlite" and url.database in (None, "", ":memory:"):
+        return True
+    return any(not is_own for *_, is_own in session.get_transaction()._connections.values())
 
 
 def _replaced(state: Any) -> Iterable[str]:

@@ -7,7 +7,7 @@ import gc
 import re
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import Context, ContextVar
 from functools import partial
 from operator import attrgetter
@@ -19,7 +19,6 @@ from ._errors import Invalid
 
 _CHANGES = r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s"
 _WRITE = re.compile(rf"(?is)(?:\s|/\*.*?\*/|--[^\n]*)*+(?:WITH\b.*[()]\s*)?{_CHANGES}")
-_CLAIM = "INSERT INTO fences "
 
 # A guard that is left to expire never ends its watch.
 _MAX_NESTING = 64
@@ -107,12 +106,16 @@ def is_locked_write(sql: object) -> bool:
     return any(map(_is_open, watching.get())) and isinstance(sql, str) and bool(_WRITE.match(sql))
 
 
+def is_claim(sql: str) -> bool:
+    return sql.startswith("INSERT INTO fences ")
+
+
 def note(transaction: object, abort: Callable[[Any, Writes], bool], sql: str = "") -> None:
     """Tell the open locks of this context that `transaction` has been used."""
     for writes in filter(_is_open, watching.get()):
         if writes.uses is None:
             writes.uses = WeakKeyDictionary()
-        is_claimed = sql.startswith(_CLAIM) or writes.is_claimed(transaction)
+        is_claimed = is_claim(sql) or writes.is_claimed(transaction)
         user = task_or_thread()
         has_finished = getattr(user, "done", None) or partial(_has_left, ref(_current_context()))
         writes.uses[transaction] = Use(abort, user, has_finished, is_claimed)
@@ -134,8 +137,8 @@ def _has_left(reference: ref[Context]) -> bool:
     return True
 
 
-def forget(transaction: object) -> None:
-    for writes in watching.get():
+def forget(transaction: object, locks: Iterable[Writes]) -> None:
+    for writes in locks:
         if writes.uses:
             writes.uses.pop(transaction, None)
 

@@ -23,9 +23,11 @@ class _Transaction:
 
 
 def _outermost_block(connection: Any) -> object:
-    """A `TestCase` wraps each test in blocks that production does not have."""
-    blocks = getattr(connection, "atomic_blocks", ())
-    return next((it for it in blocks if not getattr(it, "_from_testcase", False)), None)
+    """Production has neither the blocks of a `TestCase`, nor those of fixtures around them."""
+    outermost = None
+    for block in getattr(connection, "atomic_blocks", ()):
+        outermost = None if getattr(block, "_from_testcase", False) else outermost or block
+    return outermost
 
 
 def _reporting(execute: Callable[..., Any]) -> Callable[..., Any]:

@@ -1,22 +1,48 @@
 """Reports SQLAlchemy's writes, and the sessions that may have more, to the locks around them."""
 
 import functools
+import re
 from collections.abc import Callable
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import engine, event, orm
 
 from ._reads_sqlalchemy import is_autocommit, listen
-from ._transactions import Writes, forget, is_locked_write, note, uncommitted
+from ._transactions import Writes, forget, is_claim, is_locked_write, note, uncommitted, watching
 
 # They fail at their commit, because the end of a lock cannot roll an async session back.
 _aborted: WeakSet[Any] = WeakSet()
 
 
-def _on_statement(connection: Any, cursor: object, sql: str, *_: object) -> None:
-    if is_locked_write(sql) and (transaction := connection.get_transaction()):
-        note(transaction, _abort_connection, sql)
+# For each savepoint, the locks under which it made its transaction's first write.
+_first_writes: WeakKeyDictionary[Any, list[Writes]] = WeakKeyDictionary()
+
+_SINGLE_WRITE = re.compile(r"(?i)\s*(?:INSERT|UPDATE|DELETE)\s[^;]*")
+
+
+def _on_statement(
+    connection: Any, cursor: Any, sql: str, _values: object, _context: object, is_batch: bool
+) -> None:
+    if not is_locked_write(sql) or not (transaction := connection.get_transaction()):
+        return
+    if not is_batch and not is_claim(sql) and _has_changed_nothing(connection, cursor, sql):
+        return
+    if savepoint := connection.get_nested_transaction():
+        unused = (it for it in watching.get() if it.is_open and transaction not in (it.uses or ()))
+        _first_writes.setdefault(savepoint, []).extend(unused)
+    note(transaction, _abort_connection, sql)
+
+
+def _has_changed_nothing(connection: Any, cursor: Any, sql: str) -> bool:
+    # With RETURNING, only PostgreSQL counts the rows before they are fetched.
+    has_count = cursor.description is None or connection.dialect.name == "postgresql"
+    return has_count and cursor.rowcount == 0 and bool(_SINGLE_WRITE.fullmatch(sql))
+
+
+def _on_savepoint_rollback(connection: Any, *_: object) -> None:
+    if savepoint := connection.get_nested_transaction():
+        forget(connection.get_transaction(), _first_writes.pop(savepoint, ()))
 
 
 def _abort_connection(transaction: Any, _: Writes) -> bool:
@@ -67,7 +93,7 @@ def _on_session_end(_: object, transaction: Any) -> None:
     """A test binds its session to a transaction that it never commits."""
     if transaction.parent is None:
         for root in filter(None, _roots(transaction)):
-            forget(root)
+            forget(root, watching.get())
 
 
 def _roots(transaction: Any) -> list[Any]:
@@ -79,6 +105,7 @@ def _roots(transaction: Any) -> list[Any]:
 if hasattr(orm, "ORMExecuteState"):  # version 1.4 or later
     event.listen(engine.Engine, "after_cursor_execute", _on_statement)
     event.listen(engine.Engine, "commit", _on_commit)
+    event.listen(engine.Engine, "rollback_savepoint", _on_savepoint_rollback)
     # In SQLAlchemy 2.0, any listener for `do_orm_execute` breaks `yield_per` with `selectinload`.
     _session: Any = orm.Session
     _session._connection_for_bind = _reporting(_session._connection_for_bind)

@@ -1,0 +1,190 @@
+"""An update of values that SQLAlchemy read before the lock is refused, and similar programs run."""
+
+from collections.abc import Callable
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.orm import Session, registry
+
+from bank import MYSQL, Account, Bank, Base
+from leasehold import Guard, Invalid
+from leasehold.fence import claim
+
+
+class EarlierReads(Bank):
+    """A request loads the account before it takes the lock, as for its authentication."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.session = self.enterContext(Session(self.engine))
+        self.account = self.session.get_one(Account, 7)
+
+    def deposit(self) -> None:
+        self.session.get_one(Account, 7).balance += 1
+        self.session.commit()
+
+    def test_an_update_of_an_object_that_the_session_did_not_reload_is_refused(self) -> None:
+        reads: list[Callable[[], Any]] = [
+            lambda: self.session.get(Account, 7),
+            lambda: self.session.scalar(sa.select(Account)),
+            lambda: (it := self.session.get(Account, 7), self.session.refresh(it, ["lazy"]))[0],
+            lambda: self.session.scalar(sa.select(Account).with_for_update()),
+        ]
+        for number, read in enumerate(reads):
+            self.session.refresh(self.account)
+            refused = self.assertRaisesRegex(Invalid, "Account .* call claim")
+            with self.subTest(number), refused, self.locks.lock("a"):
+                read().balance += 1
+                self.session.commit()
+            self.session.rollback()
+        self.assertEqual(self.balance(), 0)
+
+    def test_a_second_lock_is_refused_only_if_the_commit_expires_nothing(self) -> None:
+        self.session.commit()
+        deposit = self.locks.locked("a")(self.deposit)
+        deposit()
+        self.session.expire_on_commit = False
+        deposit()
+        self.assertRaisesRegex(Invalid, "before the lock", deposit)
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_reload_under_the_lock_passes(self) -> None:
+        reloads: list[Callable[[Guard], object]] = [
+            lambda guard: claim(self.session, guard),
+            lambda _: self.session.refresh(self.account),
+            lambda _: self.session.expire_all(),
+            lambda _: self.session.commit(),
+            lambda _: self.session.get(Account, 7, populate_existing=True),
+        ]
+        for reload in reloads:
+            self.session.refresh(self.account)
+            with self.locks.lock("a") as guard:
+                self.session.get(Account, 7)
+                reload(guard)
+                self.deposit()
+        self.assertEqual(self.balance(), len(reloads))
+
+    def test_work_that_updates_nothing_that_it_has_read_passes(self) -> None:
+        with self.locks.lock("a"):
+            self.session.add(new := Account(id=8, balance=0))
+            self.session.flush()
+            self.session.get_one(Account, 8).balance += 1
+            self.account.balance = 10
+            self.session.commit()
+        self.session.refresh(self.account)
+        new.balance += 100
+        with self.locks.lock("a"):
+            self.session.get(Account, 7)
+            self.session.get(Account, 8)
+            self.session.commit()
+        self.assertEqual(self.balance(), 111)
+
+    def test_an_object_from_under_an_enclosing_lock_passes(self) -> None:
+        with self.locks.lock("account"):
+            self.session.refresh(self.account)
+            self.locks.locked("ledger")(self.deposit)()
+        self.assertEqual(self.balance(), 1)
+
+    def test_postgres_protects_a_transaction_at_repeatable_read(self) -> None:
+        strict = self.engine.execution_options(isolation_level="REPEATABLE READ")
+        with Session(strict) as self.session:
+            self.account = self.session.get_one(Account, 7)
+            self.locks.locked("a")(self.deposit)()
+        self.assertEqual(self.balance(), 1)
+
+    def test_an_update_that_the_database_computes_passes(self) -> None:
+        with self.locks.lock("a"):
+            self.session.get_one(Account, 7).balance = Account.balance + 1
+            self.session.commit()
+        self.assertEqual(self.balance(), 1)
+
+    def test_a_version_column_protects_its_object(self) -> None:
+        class Versioned:
+            balance: int
+
+        table = Account.__table__
+        registry().map_imperatively(
+            Versioned, table, version_id_col=table.c.balance, version_id_generator=False
+        )
+        account = self.session.get(Versioned, 7)
+        with self.locks.lock("a"):
+            self.session.get_one(Versioned, 7).balance += 1
+            self.session.commit()
+        self.assertEqual(account.balance, 1)
+
+    def test_shared_locks_and_the_option_are_not_checked(self) -> None:
+        for options in ({"shared": True}, {"permits": 2}, {"check_transaction": False}):
+            self.session.refresh(self.account)
+            self.locks.locked("a", **options)(self.deposit)()
+        self.assertEqual(self.balance(), 3)
+
+    def test_a_test_may_share_its_session_with_the_code_under_test(self) -> None:
+        memory = sa.create_engine("sqlite://")
+        self.addCleanup(memory.dispose)
+        with memory.begin() as db:
+            Base.metadata.create_all(db)
+            db.execute(sa.insert(Account).values(id=7, balance=0))
+        with self.engine.connect() as db, db.begin():
+            for number, session in enumerate(
+                [Session(db), Session(binds={Base: db}), Session(memory)]
+            ):
+                with self.subTest(number), session as self.session:
+                    self.account = self.session.get_one(Account, 7)
+                    self.locks.locked("a")(self.deposit)()
+        self.assertEqual(self.balance(), 2)
+
+
+class SnapshotsOnMysql(Bank):
+    """A request runs a query before it takes the lock, at the server's default isolation level."""
+
+    database, driver = MYSQL, "mysql+pymysql"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.default = sa.create_engine(self.address)
+        self.addCleanup(self.default.dispose)
+
+    def deposit(self, engine: Any, *, commits_first: bool = False, locks_row: bool = False) -> None:
+        with Session(engine) as session:
+            session.scalar(sa.select(Account.id))
+            with self.locks.lock("a"):
+                if commits_first:
+                    session.commit()
+                session.get_one(Account, 7, with_for_update=locks_row or None).balance += 1
+                session.commit()
+
+    def test_an_update_from_a_snapshot_that_is_older_than_the_lock_is_refused(self) -> None:
+        self.assertRaisesRegex(Invalid, "READ COMMITTED", self.deposit, self.default)
+        self.assertEqual(self.balance(), 0)
+
+    def test_a_current_read_passes(self) -> None:
+        self.deposit(self.engine)
+        for level in ("AUTOCOMMIT", "READ COMMITTED"):
+            self.deposit(self.default.execution_options(isolation_level=level))
+        self.deposit(self.default, commits_first=True)
+        self.deposit(self.default, locks_row=True)
+        with Session(self.default) as session, self.locks.lock("a"):
+            session.get_one(Account, 7).balance += 1
+            session.commit()
+        self.assertEqual(self.balance(), 6)
+
+    def test_a_row_that_the_transaction_has_inserted_or_locked_passes(self) -> None:
+        with Session(self.default) as session:
+            session.scalar(sa.select(Account.id))
+            with self.locks.lock("a"):
+                session.add(new := Account(id=8, balance=0))
+                session.flush()
+                for account in (new, session.get_one(Account, 7, with_for_update=True)):
+                    session.refresh(account, None if account is new else ["lazy"])
+                    account.balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_claimed_transaction_passes(self) -> None:
+        with Session(self.default) as session:
+            session.connection()
+            with self.locks.lock("a") as guard:
+                claim(session, guard)
+                session.get_one(Account, 7).balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 1)
