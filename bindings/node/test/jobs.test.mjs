@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
+import Redis from 'ioredis'
 import { cli, exec, redis, testOn, unixOnly, until } from './support.mjs'
 
 const test = testOn(redis)
@@ -34,6 +35,18 @@ test('a record has its verdicts and the allowance for a late run', unixOnly, asy
     'a record has its verdicts and the allowance for a late run',
   ]
   assert.match((await cli(...store, 'jobs', '--json')).stdout, /"overdue_after_ms": ?7200000/)
+})
+
+test('the check of one job does not scan the store', async (locks) => {
+  const scans = async () => {
+    const server = new Redis(redis)
+    const calls = await server.info('commandstats').finally(() => server.disconnect())
+    return calls.match(/^cmdstat_scan:.*/m)?.[0]
+  }
+  await locks.oncePer('job', '1h', { record: true }).run(() => {})
+  const before = await scans()
+  assert.equal(await locks.isJobHealthy('job'), true)
+  assert.equal(await scans(), before)
 })
 
 test('an occurrence runs once within its deadline, and again by hand', async (locks) => {

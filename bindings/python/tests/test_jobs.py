@@ -10,6 +10,8 @@ from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
+import redis
+
 import leasehold
 from support import REDIS, Case, cli, unix_only, until
 
@@ -157,6 +159,15 @@ class Records(Case):
         self.assertIn("healthy=True", repr(record))
         self.assertIs(replace(record, name="other").healthy, True)
         self.assertIs(asdict(record)["last_run"]["detached"], False)
+
+    def test_the_check_of_one_job_does_not_scan_the_store(self) -> None:
+        server = self.enterContext(redis.from_url(REDIS))
+        self.locks.once_per("job", "1h", record=True).run(lambda: None)
+        scans = server.info("commandstats").get("cmdstat_scan")
+        for name, is_healthy in (("job", True), ("jo", False)):
+            self.assertIs(self.locks.is_job_healthy(name), is_healthy)
+            self.assertIs(asyncio.run(self.locks.is_job_healthy_async(name)), is_healthy)
+        self.assertEqual(server.info("commandstats").get("cmdstat_scan"), scans)
 
     @unix_only
     def test_the_record_has_the_allowance_for_a_late_run(self) -> None:
