@@ -3,7 +3,7 @@
 use std::{
     env,
     io::{BufRead, BufReader, Write},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Instant,
 };
@@ -65,13 +65,19 @@ fn bare(home: &Path) -> Result<Run> {
     })
 }
 
-/// A short command under a lock of its own, from its start to its end.
-pub(crate) fn command(report: &mut Report) -> Result<()> {
+/// The CLI, which is built beside this program.
+pub(crate) fn cli() -> Result<PathBuf> {
     let program = env::current_exe()?.with_file_name("leasehold");
     ensure!(
         program.exists(),
         "the CLI is not built: use `cargo xtask bench`"
     );
+    Ok(program)
+}
+
+/// A short command under a lock of its own, from its start to its end.
+pub(crate) fn command(report: &mut Report) -> Result<()> {
+    let program = cli()?;
     let home = tempfile::tempdir()?;
     let run = |command: &mut Command| {
         cycles::blocking(|| {

@@ -92,7 +92,7 @@ fn table(
     Ok(table)
 }
 
-fn jvm() -> Result<Command> {
+pub(crate) fn jvm() -> Result<Command> {
     let target = root().join("bindings/jvm/bench/target");
     let dependencies = fs::read_to_string(target.join("classpath"))?;
     let mut java = Command::new(require("java-25"));

@@ -3,7 +3,8 @@
 //! Usage: `leasehold-bench [ROUNDS] [PART...]`. A part is a name of [`PARTS`], or the half before
 //! or after its slash: `etcd`, `latency`, `postgres/hand-off`. A run of all parts also updates
 //! the tables in the README, `docs/performance.md` and `benches/RESULTS.md`, which describes the
-//! method. `overload`, `open-loop` or `counts` alone updates its own table and chart.
+//! method. `overload`, `open-loop`, `counts` or `width` alone updates its own table and chart.
+//! After `width`, further words select its scenes.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods)] // a report, and a stopwatch
 
@@ -35,6 +36,7 @@ mod redis;
 mod redlock;
 mod report;
 mod scale;
+mod width;
 mod zookeeper;
 
 use cycles::TASKS;
@@ -46,7 +48,10 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 49] = [
+/// The parts that can update their tables without the others.
+const SELF_CONTAINED: [&str; 4] = ["overload", "open-loop", "counts", "width"];
+
+const PARTS: [&str; 50] = [
     "redis/latency",
     "redis/throughput",
     "redis/network",
@@ -96,6 +101,7 @@ const PARTS: [&str; 49] = [
     "file/capacity",
     "redis/overload",
     "stores/open-loop",
+    "features/width",
 ];
 
 #[tokio::main]
@@ -106,6 +112,12 @@ async fn main() -> Result<()> {
         [first, url, what] if first == scale::CROWD => scale::crowd(url, what).await,
         [first, subject, url, tasks, times] if first == counts::WORKER => {
             counts::work(subject, url, tasks.parse()?, times.parse()?).await
+        }
+        [first, url, call, size] if first == width::rust::WORKER => {
+            width::rust::work(url, call, size.parse()?).await
+        }
+        [first, url, call, size] if first == width::cli::WORKER => {
+            width::cli::work(url, call, size.parse()?)
         }
         _ => run(&arguments).await,
     }
@@ -118,6 +130,12 @@ async fn run(arguments: &[String]) -> Result<()> {
     };
     ensure!(rounds > 0, "the number of rounds must be at least 1");
     let mut report = Report::new(rounds);
+    if let [first, words @ ..] = filters
+        && first == "width"
+        && !words.is_empty()
+    {
+        return Box::pin(width::measure(words, &mut report)).await;
+    }
     let selects =
         |filter: &str, part: &str| part == filter || part.split('/').any(|it| it == filter);
     for filter in filters {
@@ -135,7 +153,7 @@ async fn run(arguments: &[String]) -> Result<()> {
     println!("\n{}", report.summary()?);
     if filters.is_empty() {
         report.publish()?;
-    } else if filters == ["overload"] || filters == ["open-loop"] || filters == ["counts"] {
+    } else if matches!(filters, [part] if SELF_CONTAINED.contains(&part.as_str())) {
         report.publish_sections()?;
     }
     Ok(())
@@ -155,6 +173,7 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("redis", "hand-off") => redis::hand_off(report).await,
         ("redis", "overload") => overload::measure(report).await,
         ("stores", "open-loop") => open_loop::measure(report).await,
+        ("features", "width") => width::measure(&[], report).await,
         ("redis", "scale") => scale::measure(report).await,
         ("redis", "counts") => counts::measure(report),
         ("postgres", "latency") => postgres::cycles(1, Loopback, report).await,

@@ -105,13 +105,19 @@ pub(crate) fn report_memory(title: &str, command: &mut Command, report: &mut Rep
 
 impl Package {
     fn command(&self, url: &str, subject: &str, mode: &str, amount: u128) -> Command {
-        let mut command = Command::new(match self.script.starts_with("python") {
-            true => root().join("target/python/bin/python"),
-            false => require("node"),
-        });
-        command.env("PYTHONPATH", root().join("bindings/python/python"));
-        command.arg(root().join("bindings").join(self.script));
+        let mut command = script(self.script);
         command.args([url, subject, mode, &amount.to_string()]);
         command
     }
+}
+
+/// The command that runs a Python or JavaScript file of `bindings`.
+pub(crate) fn script(path: &str) -> Command {
+    let mut command = Command::new(match path.starts_with("python") {
+        true => root().join("target/python/bin/python"),
+        false => require("node"),
+    });
+    command.env("PYTHONPATH", root().join("bindings/python/python"));
+    command.arg(root().join("bindings").join(path));
+    command
 }

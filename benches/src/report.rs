@@ -213,6 +213,7 @@ mod tests {
             "details",
             "contention",
             "history",
+            "width",
             "memory",
             "overload",
             "counts",

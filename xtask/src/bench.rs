@@ -10,10 +10,12 @@ use crate::{
 };
 
 /// The arguments that select a part which needs the Python and Node.js packages.
-const PACKAGE_PARTS: [&str; 4] = ["packages", "python", "node", "memory"];
+const PACKAGE_PARTS: [&str; 6] = ["packages", "python", "node", "memory", "features", "width"];
 
 /// The same for the Java package.
-const JAVA_PARTS: [&str; 4] = ["packages", "java", "memory", "shedlock"];
+const JAVA_PARTS: [&str; 6] = [
+    "packages", "java", "memory", "shedlock", "features", "width",
+];
 
 /// What the benchmark needs beside redis-py. With hiredis installed, redis-py uses it.
 const PYTHON_BASELINES: [&str; 2] = ["hiredis==3.5.0", "python-redis-lock==4.0.1"];
