@@ -41,6 +41,7 @@ pub struct LockRequest {
     /// With `confirm_expiry`, keeps the name taken for this long after the grant unless the lock is
     /// released, so that neither a crash nor an outage admits another holder. It counts as at most
     /// 24 h, and stores without a minimum hold ignore it.
+    #[doc(hidden)] // for the ShedLock provider
     pub crash_hold: Option<Duration>,
 }
 

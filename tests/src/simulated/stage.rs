@@ -19,6 +19,7 @@ use leasehold::{
     clock::Clock,
     random::Random,
 };
+use leasehold_core::register::GracePeriod;
 use leasehold_testkit::{
     checker::Expect,
     sim::{self, Event, Faults, Lives, Mutant, Outcome, Plan, Setting, Stage, Weather, dice::Dice},
@@ -83,7 +84,9 @@ fn expect(plan: &Plan, mishaps: &[(Duration, Mishap)]) -> Expect {
     if mishaps.iter().any(|(_, it)| matches!(it, Mishap::Crash(_))) {
         // The rollback restores leases that were released, and waiters that have left.
         let restored = plan.longest() + Duration::from_secs(9);
-        expect.idle = expect.idle.map(|idle| idle + restored + Config::GRACE);
+        expect.idle = expect
+            .idle
+            .map(|idle| idle + restored + GracePeriod::LENGTH);
     }
     if !plan.is_calm() {
         // A silent end is noticed by a call that is not answered, and again while connecting.

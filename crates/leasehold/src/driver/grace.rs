@@ -3,13 +3,13 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use leasehold_core::Instant;
+use leasehold_core::{Instant, register::GracePeriod};
 
 use super::shared::Shared;
 use crate::backend::Failure;
 
 /// How much longer a call may take because of grace periods.
-const ALLOWANCE: Duration = Duration::from_secs(3);
+const ALLOWANCE: Duration = GracePeriod::LENGTH;
 
 /// The time that one call has spent in grace periods. Its wait stands still meanwhile, so that a
 /// failover fails no call that would otherwise get its turn.

@@ -2,6 +2,8 @@
 
 use std::{fmt, slice, sync::Arc, time::Duration};
 
+use leasehold_core::register::GracePeriod;
+
 use super::{
     connection::{Dialed, Dialer},
     keys::Prefix,
@@ -47,7 +49,7 @@ config! {
         database: u32 = 0,
         protocol: Protocol = Protocol::Best,
         replicas: Replicas = Replicas::Off,
-        grace: Duration = Self::GRACE,
+        grace: Duration = GracePeriod::LENGTH,
         /// What a cluster's slot map knows of the one server at the address.
         shard: Arc<Shard> = Arc::default(),
         dialer: Option<Dialer> = None,
@@ -71,9 +73,6 @@ impl Config {
     /// The default of [`Config::with_call_timeout`]: 5 s.
     pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// The default of [`Config::with_grace`]: 3 s.
-    pub const GRACE: Duration = Duration::from_secs(3);
-
     /// The configuration that a URL describes.
     ///
     /// - `redis://[user[:password]@]host[:port][/database]`, also `valkey://`
@@ -89,8 +88,8 @@ impl Config {
     /// Sentinels there are also `sentinel_user`, and `sentinel_password` or
     /// `sentinel_password_file`, since user and password of the URL are for the server. A
     /// certificate is always verified. That of a discovered server may name a host of the URL.
-    /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`], and `grace=5s` is
-    /// [`Config::with_grace`].
+    /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`]. `grace` is how long
+    /// no lock is granted after a restart or a failover: 3 s by default, and a minute at most.
     ///
     /// # Errors
     ///
@@ -216,14 +215,6 @@ impl Config {
     #[must_use]
     pub const fn with_replicas(mut self, replicas: Replicas) -> Self {
         self.replicas = replicas;
-        self
-    }
-
-    /// For how long no lock is granted after a restart or a failover, so that the holders can restore
-    /// theirs; a minute at most. Zero turns that protection off. All clients should agree on it.
-    #[must_use]
-    pub fn with_grace(mut self, grace: Duration) -> Self {
-        self.grace = grace.min(LONGEST_GRACE);
         self
     }
 
