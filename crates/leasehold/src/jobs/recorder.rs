@@ -274,7 +274,9 @@ impl Recorder {
             .flatten()
         else {
             // The store refuses records, so no release need wait for this one.
-            overlaps.then(|| self.announced.cancel());
+            if overlaps {
+                self.announced.cancel();
+            }
             return clock.sleep_until(next).await;
         };
         let announce = async {
@@ -290,7 +292,9 @@ impl Recorder {
                 self.store(&self.detached_start()).await;
             }
             self.prune(&started).await;
-            overlaps.then(|| self.announced.cancel());
+            if overlaps {
+                self.announced.cancel();
+            }
         };
         let renew = async {
             loop {

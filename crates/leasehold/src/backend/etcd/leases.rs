@@ -3,8 +3,8 @@
 //!
 //! So giving up what was never answered is revoking its lease, which also forbids whatever is still
 //! under way: a request that names a lease which is gone is refused. Leases of locks that were
-//! released with a clear answer are used again, and have a tenth more than their locks need: so an
-//! uncontended lock mostly costs one transaction and no heartbeat.
+//! released with a clear answer are used again, and are [longer](lease_length) than their locks
+//! need: so an uncontended lock mostly costs one transaction and no heartbeat.
 
 use std::{
     collections::HashMap,
@@ -296,7 +296,7 @@ impl Leases {
         }
         let seconds = seconds(ttl);
         let sent = clock.now();
-        let asked = i64::try_from(asked(seconds)).unwrap_or(i64::MAX);
+        let asked = i64::try_from(lease_length(seconds)).unwrap_or(i64::MAX);
         let (id, granted) = store.grant(asked).await?;
         if u64::try_from(granted).is_ok_and(|granted| granted < seconds) {
             let message = format!("etcd gives a lease of {granted} s where {seconds} s are needed");
@@ -387,29 +387,30 @@ impl Leases {
     }
 }
 
-/// What an entry with this TTL has, whose lease has so much left. The tenth more that its lease was
-/// asked for is not worth telling; what the server added is.
+/// What an entry with this TTL has, whose lease has so much left. The extra time that a client has
+/// asked for is not worth telling; what the server added is. A stored lease of any length can have a
+/// tenth extra.
 pub(super) fn told(left: Duration, ttl: Ttl) -> Duration {
-    if left.as_secs() > longer(seconds(ttl)) {
+    if left.as_secs() > plus_a_tenth(seconds(ttl)) {
         left
     } else {
         left.min(ttl.get())
     }
 }
 
-/// How long a lease is to be on which a lock can have so many seconds.
-const fn longer(seconds: u64) -> u64 {
-    seconds + seconds.div_ceil(10)
-}
-
-/// The lease to ask for. Only a minimum hold outlasts the longest TTL. It gets little extra, because a
-/// job's record is dated by the time that it has left, and that stands still during the extra time.
-fn asked(seconds: u64) -> u64 {
+/// The lease to ask for, so that a lock can have so many `seconds`. Only a minimum hold outlasts the
+/// longest TTL. It gets little extra, because a job's record is dated by the time that it has left,
+/// and that stands still during the extra time.
+fn lease_length(seconds: u64) -> u64 {
     const EXTRA_FOR_HOLDS: u64 = 10;
     match seconds > Ttl::MAX.get().as_secs() {
         true => seconds + EXTRA_FOR_HOLDS,
-        false => longer(seconds),
+        false => plus_a_tenth(seconds),
     }
+}
+
+const fn plus_a_tenth(seconds: u64) -> u64 {
+    seconds + seconds.div_ceil(10)
 }
 
 fn span(seconds: i64) -> Duration {

@@ -183,7 +183,8 @@ impl Connection {
     /// Repeats the latest releases of readers and permits in a grace period, the last first. A new holder
     /// would otherwise join those that a rollback has restored, and get their old fencing token.
     pub(super) async fn repeat_releases(&self) {
-        let (Some(recovery), Some(_)) = (&self.grace.recovery, self.grace.epoch.wait().await)
+        self.grace.epoch.wait().await;
+        let Some(recovery) = (self.grace.recovery.as_ref()).filter(|it| it.may_be_in_grace())
         else {
             return;
         };

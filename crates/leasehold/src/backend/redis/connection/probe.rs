@@ -75,7 +75,9 @@ impl Connection {
         loop {
             config.activity.until_active().await;
             let traffic = self.stalls.traffic();
-            self.pause(TICK * TICKS, config).await;
+            self.clock
+                .sleep_until(self.clock.now().after(TICK * TICKS))
+                .await;
             if (self.stalls.traffic() != traffic || is_holding(config))
                 && let Some(role) = self.role().await
             {
