@@ -31,7 +31,7 @@ impl Redis {
             let some = Vec::from_iter(group.iter().map(|&at| renewals[at].clone()));
             async move { self.renew_in_batches(&some).await }
         };
-        Box::pin(cluster.by_shard(&keys, Timeouts::of(renewals).grace, renew)).await
+        Box::pin(cluster.by_shard(&keys, Timeouts::of(renewals).slack, renew)).await
     }
 
     /// One answer for each renewal, in their order; all commands are sent in one go.

@@ -10,7 +10,7 @@ use redis::Value;
 
 use super::{
     failure,
-    wire::{self, Form, SharedMember},
+    wire::{self, LockValue, SharedMember},
 };
 use crate::backend::{
     Failure,
@@ -61,11 +61,11 @@ pub(super) fn vote(reply: &Value) -> Result<Vote, Failure> {
         const RECHECK: Duration = Duration::from_millis(100);
         let (value, now) = (data(value)?, u64::try_from(number(now)?).ok()?);
         let remaining = millis(number(remaining)?);
-        let holder = match Form::read(value) {
-            Form::Foreign if value.is_empty() => Some(wrong_type(String::new(), remaining)),
+        let holder = match LockValue::read(value) {
+            LockValue::Foreign if value.is_empty() => Some(wrong_type(String::new(), remaining)),
             _ => wire::holder(value, remaining, now),
         };
-        let is_foreign = Form::read(value) == Form::Foreign;
+        let is_foreign = LockValue::read(value) == LockValue::Foreign;
         let change_in = remaining.filter(|_| !is_foreign).unwrap_or(RECHECK);
         Some(Vote::Busy(Busy::new(change_in, holder)))
     };
@@ -111,10 +111,10 @@ fn held(parts: &[Value]) -> Option<(Attempt, Option<u64>)> {
     let now = u64::try_from(number(now)?).ok()?;
     let remaining = millis(number(remaining)?);
     let value = data(value)?;
-    let holder = match (string(kind)?, Form::read(value)) {
+    let holder = match (string(kind)?, LockValue::read(value)) {
         ("free", _) => None,
         ("wrong", _) => Some(wrong_type(String::new(), remaining)),
-        (_, Form::Shared(limit, token)) => SharedMember::read(data(member)?)
+        (_, LockValue::Shared(limit, token)) => SharedMember::read(data(member)?)
             .map(|member| member.holder(limit, token, remaining.unwrap_or_default())),
         _ => wire::holder(value, remaining, now.saturating_mul(1000)),
     };
@@ -190,14 +190,14 @@ fn read_status(reply: &Value, name: &str) -> Option<(Status, bool)> {
     let (kind, value) = (string(kind)?, data(value)?);
     let remaining = millis(number(remaining)?);
     let now = u64::try_from(number(now)?).ok()?;
-    let form = Form::read(value);
-    let known = form != Form::Foreign;
+    let parsed = LockValue::read(value);
+    let known = parsed != LockValue::Foreign;
     let mut notes = array(notes)?
         .iter()
         .map(|note| string(note).map(Into::into));
-    let holders = match (kind, form) {
+    let holders = match (kind, parsed) {
         ("none", _) => Vec::new(),
-        ("string", Form::Shared(limit, token)) => pairs(members)?
+        ("string", LockValue::Shared(limit, token)) => pairs(members)?
             .zip(notes)
             .filter_map(|((member, expiry), note)| {
                 let left = left(expiry, now)?;

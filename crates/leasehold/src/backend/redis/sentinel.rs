@@ -28,7 +28,7 @@ use crate::{
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long the others may take once a majority has answered. Only the Sentinel that leads a
 /// failover knows that it has begun.
-const GRACE: Duration = Duration::from_millis(100);
+const SLACK: Duration = Duration::from_millis(100);
 
 /// Connections to the Sentinels of one service.
 #[derive(Debug)]
@@ -210,12 +210,12 @@ impl Watch {
             }
             // Once one has responded, the others get as long again, or time for a new connection.
             if !found.is_empty() || refused.as_ref().is_some_and(|it| !it.is_transient()) {
-                limit = limit.min((hedge::DELAY + GRACE).max(self.clock.now() - began));
+                limit = limit.min((hedge::DELAY + SLACK).max(self.clock.now() - began));
             }
             // Going back to an earlier state takes everybody's answer, or their timeouts.
             let best = found.iter().map(Found::rank).max();
             if found.len() > self.sentinels.len() / 2 && best >= *last {
-                limit = GRACE;
+                limit = SLACK;
             }
         }
         // Slow ones finish connecting, for the next poll.
@@ -294,9 +294,9 @@ impl Sentinel {
         });
         // The latency delays only the first backup, so that the end of an outage is noticed soon.
         let latency = line.as_ref().map_or(Duration::ZERO, |_| self.latency.get());
-        let grace = stall::normal_silence(latency).saturating_sub(hedge::DELAY);
+        let slack = stall::normal_silence(latency).saturating_sub(hedge::DELAY);
         let answer = async move {
-            match clock.within(grace, &mut first).await {
+            match clock.within(slack, &mut first).await {
                 Some(answer) => answer,
                 None => hedge::backed_up(clock, Duration::ZERO, first, anew).await,
             }

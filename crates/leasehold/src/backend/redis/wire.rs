@@ -1,4 +1,4 @@
-//! The forms of what is stored, read back. What a server says is untrusted.
+//! The stored values, and their parsers. What a server says is untrusted.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::backend::common::text::printable;
 
 /// What a lock's key holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum LockValue {
     Exclusive(Owner, FencingToken),
     /// The limit, 0 for readers. Who they are is in the companion key.
     Shared(u32, FencingToken),
@@ -18,7 +18,7 @@ pub(super) enum Form {
     Foreign,
 }
 
-impl Form {
+impl LockValue {
     pub(super) fn read(value: &[u8]) -> Self {
         std::str::from_utf8(value)
             .ok()
@@ -104,11 +104,11 @@ impl SharedMember {
 /// The holder that a key's value names by itself; none for a shared phase. `now_micros` is the
 /// server's clock.
 pub(super) fn holder(value: &[u8], remaining: Option<Duration>, now_micros: u64) -> Option<Holder> {
-    let (owner, token, kind) = match Form::read(value) {
-        Form::Exclusive(owner, token) => (owner, token, HolderKind::Held),
-        Form::Kept(owner, token) => (owner, token, HolderKind::Kept),
-        Form::Shared(..) => return None,
-        Form::Foreign => {
+    let (owner, token, kind) = match LockValue::read(value) {
+        LockValue::Exclusive(owner, token) => (owner, token, HolderKind::Held),
+        LockValue::Kept(owner, token) => (owner, token, HolderKind::Kept),
+        LockValue::Shared(..) => return None,
+        LockValue::Foreign => {
             let value = printable(value).into_owned();
             return Some(Holder::foreign(HolderKind::Foreign, value, remaining));
         }
@@ -171,7 +171,7 @@ mod tests {
     fn any_value_is_ours_or_foreign_and_can_be_typed_back() {
         leasehold_fuzz::check!().for_each(|value: &[u8]| {
             let _ = (
-                Form::read(value),
+                LockValue::read(value),
                 SharedMember::read(value),
                 holder(value, None, 0),
             );
@@ -185,13 +185,19 @@ mod tests {
         let token = FencingToken::new(1_700_000_000_000_000).unwrap();
         let value = exclusive(&owner(), token);
         assert_eq!(
-            Form::read(value.as_bytes()),
-            Form::Exclusive(owner(), token)
+            LockValue::read(value.as_bytes()),
+            LockValue::Exclusive(owner(), token)
         );
         let kept = format!("~kept;{value}");
-        assert_eq!(Form::read(kept.as_bytes()), Form::Kept(owner(), token));
+        assert_eq!(
+            LockValue::read(kept.as_bytes()),
+            LockValue::Kept(owner(), token)
+        );
         let phase = shared(Mode::Read, token);
-        assert_eq!(Form::read(phase.as_bytes()), Form::Shared(0, token));
+        assert_eq!(
+            LockValue::read(phase.as_bytes()),
+            LockValue::Shared(0, token)
+        );
         let member = SharedMember::read(format!("~kept;{}3@99", owner()).as_bytes()).unwrap();
         assert_eq!((member.weight, member.kept), (3, true));
     }
@@ -200,8 +206,12 @@ mod tests {
     fn b18_values_of_others_are_foreign() {
         let long = format!("{}", owner());
         for value in ["", "~shared:", "~shared:1;0", "~kept;x", "f00d", &long] {
-            assert_eq!(Form::read(value.as_bytes()), Form::Foreign, "{value}");
+            assert_eq!(
+                LockValue::read(value.as_bytes()),
+                LockValue::Foreign,
+                "{value}"
+            );
         }
-        assert_eq!(Form::read(&[0xff; 20]), Form::Foreign);
+        assert_eq!(LockValue::read(&[0xff; 20]), LockValue::Foreign);
     }
 }

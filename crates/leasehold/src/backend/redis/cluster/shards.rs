@@ -7,11 +7,11 @@ use crate::backend::{Failure, Renewed, Replies, redis::connection::Fault};
 
 impl Cluster {
     /// Calls `renew` with the positions of each shard's `keys`. Once a shard has responded, the others
-    /// get the `grace` period, or as long again as that took. Then they are late.
+    /// get the `slack`, or as long again as that took. Then they are late.
     pub(in crate::backend::redis) async fn by_shard<'a, F>(
         &self,
         keys: &[String],
-        grace: Duration,
+        slack: Duration,
         renew: impl Fn(&[usize]) -> F + Send,
     ) -> Replies<'a>
     where
@@ -40,7 +40,7 @@ impl Cluster {
         while let Some(Some(part)) = clock.within(limit, replies.next_late()).await {
             for (at, answer) in part {
                 if answer.is_ok() {
-                    limit = limit.min(grace.max(clock.now() - began));
+                    limit = limit.min(slack.max(clock.now() - began));
                 }
                 replies.answers[at] = answer;
             }

@@ -36,7 +36,7 @@ use crate::{
 /// How often the members are asked although nothing has happened.
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long the other seed nodes may take once one has answered, or as long again as that took.
-const GRACE: Duration = Duration::from_millis(250);
+const SLACK: Duration = Duration::from_millis(250);
 /// After so many answers of an older epoch, it is the cluster that began anew.
 const ANEW: u32 = 10;
 /// No primary has the slot.
@@ -178,7 +178,7 @@ impl SlotMap {
             views.extend(view.ok().flatten());
             // A failover needs the votes of a majority, so one of these knows of it.
             if views.len() > count / 2 {
-                limit = GRACE.max(clock.now() - began).min(limit);
+                limit = SLACK.max(clock.now() - began).min(limit);
             }
         }
         views.into_iter().max_by_key(|view| view.epoch)
@@ -390,7 +390,7 @@ impl SlotMap {
                 return Err(Failure::invalid(message).with_hint("list the nodes of one cluster"));
             }
             views.push((address, view));
-            limit = GRACE.max(elapsed());
+            limit = SLACK.max(elapsed());
         }
         let views = views.into_iter().map(|(_, view)| view);
         views

@@ -79,7 +79,7 @@ impl Connection {
         for call in calls {
             batch.add_command(call.borrow().command.clone());
         }
-        if timeouts.grace < stall::THRESHOLD {
+        if timeouts.slack < stall::THRESHOLD {
             self.stalls.hurry();
         }
         let limit = timeouts.response.max(self.call_timeout);
