@@ -16,7 +16,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     random::Random,
     request::Defaults,
-    runtime::{self, OwnThread, Placement},
+    runtime::{self, OwnThread, Placement, no_thread, require_runtime},
     variables::Variables,
 };
 
@@ -494,18 +494,4 @@ impl AnyBackend {
             .await
             .map(Self)
     }
-}
-
-/// Outside tokio, a timer would panic without the background thread.
-pub(crate) fn require_runtime() -> Result<()> {
-    if Handle::try_current().is_err() {
-        runtime::background().map_err(no_thread)?;
-    }
-    Ok(())
-}
-
-pub(crate) fn no_thread(error: std::io::Error) -> Error {
-    let reason = format!("cannot start a thread: {error}");
-    Error::new(ErrorKind::Unavailable, reason)
-        .with_hint("check the process's limits on threads, memory and open files")
 }

@@ -99,7 +99,7 @@ impl LazyClient {
         if let Some(client) = self.connected() {
             return Ok(client);
         }
-        crate::builder::require_runtime()?;
+        runtime::require_runtime()?;
         let limit = match wait {
             Duration::ZERO => self.connect_timeout(),
             wait => wait.max(SECOND),

@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     clock::{self, Clock},
+    error::{Error, ErrorKind},
     process,
 };
 
@@ -41,6 +42,20 @@ impl Placement {
             Self::Thread(runtime) => Some(runtime.clone()),
         }
     }
+}
+
+/// Outside tokio, a timer would panic without the background thread.
+pub(crate) fn require_runtime() -> Result<(), Error> {
+    if Handle::try_current().is_err() {
+        background().map_err(no_thread)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn no_thread(error: io::Error) -> Error {
+    let reason = format!("cannot start a thread: {error}");
+    Error::new(ErrorKind::Unavailable, reason)
+        .with_hint("check the process's limits on threads, memory and open files")
 }
 
 /// A runtime on a dedicated thread. Once dropped, it finishes the queued releases and exits.

@@ -25,11 +25,11 @@ use leasehold_core::Status;
 use self::wrap::{forward, wrapper};
 use crate::{
     backend::{Backend, Capabilities, Finding},
-    builder::{ClientBuilder, no_thread},
+    builder::ClientBuilder,
     error::Result,
     lease::Lease,
     request::LockRequest,
-    runtime,
+    runtime::{self, no_thread},
 };
 
 mod guard;
