@@ -17,7 +17,7 @@ use leasehold_testkit::{
 
 use tokio::task::JoinSet;
 
-use super::peer::{LONG, Peer, SOON, assert_unavailable, name, until};
+use super::peer::{LONG, Peer, SOON, assert_unavailable, connections_received, name, until};
 use crate::common::retry;
 
 /// How long a call may take: soon over, and enough for a server that is there.
@@ -104,13 +104,7 @@ async fn b16_an_absent_server_is_not_stormed() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address()).await;
     let mut peer = behind(&proxy).await;
-    let count = || -> u32 {
-        let info = server.cli(&["INFO", "stats"]);
-        let line = info
-            .lines()
-            .find_map(|line| line.strip_prefix("total_connections_received:"));
-        line.unwrap().trim().parse().unwrap()
-    };
+    let count = || connections_received(&server);
     let before = count();
     proxy.refuse();
     let begun = std::time::Instant::now();

@@ -25,6 +25,14 @@ pub(crate) fn is_redis_6(server: &RedisServer) -> bool {
     server.cli(&["INFO", "server"]).contains("redis_version:6.")
 }
 
+/// How many connections the server has accepted, including the one that asks.
+pub(crate) fn connections_received(server: &RedisServer) -> u32 {
+    let info = server.cli(&["INFO", "stats"]);
+    let mut lines = info.lines();
+    let count = lines.find_map(|line| line.strip_prefix("total_connections_received:"));
+    count.unwrap().trim().parse().unwrap()
+}
+
 /// Skips the test on Redis 6.2.
 pub(crate) fn require_redis_7(server: &RedisServer, purpose: &str) {
     require_that(!is_redis_6(server), &format!("Redis 7 or later, {purpose}"));

@@ -10,7 +10,7 @@ use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
 use super::{
     failover::until_copied,
-    peer::{LONG, Peer, dial, renewal, until},
+    peer::{LONG, Peer, connections_received, dial, renewal, until},
 };
 
 #[tokio::test]
@@ -55,6 +55,20 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     )
     .await
     .unwrap();
+}
+
+#[tokio::test]
+async fn a_refused_wait_does_not_cost_each_acquire_a_connection() {
+    let server = RedisServer::start();
+    server.cli(&["ACL", "SETUSER", "default", "-wait"]);
+    let peer = Peer::join(&format!("{}?replicas=prefer:1", server.url())).await;
+    let before = connections_received(&server);
+    for number in 0..20 {
+        peer.take(&number.to_string()).await;
+    }
+    // A slow request is repeated on a new connection.
+    let dials = connections_received(&server) - before;
+    assert!(dials < 20, "{dials}");
 }
 
 /// A primary, and a replica with these settings that has caught up.

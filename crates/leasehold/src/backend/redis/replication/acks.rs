@@ -6,18 +6,21 @@
 use std::time::Duration;
 
 use leasehold_core::Instant;
-use redis::{Pipeline, Value};
+use redis::{Pipeline, RedisError, Value};
 use tokio::sync::Mutex;
 
-use crate::backend::{
-    Failure, Sent, hedge,
-    redis::{
-        config::Config,
-        connection::RawConnection,
-        failure,
-        keys::Keys,
-        reply::{array, field, number},
+use crate::{
+    backend::{
+        Cause, Failure, Sent, hedge,
+        redis::{
+            config::Config,
+            connection::RawConnection,
+            failure,
+            keys::Keys,
+            reply::{array, field, number},
+        },
     },
+    error::ErrorKind,
 };
 
 /// The replication lag that is tolerated. The server measures it, so it excludes this client's
@@ -72,13 +75,12 @@ impl AckCounter {
             WAIT_TIMEOUT.saturating_add(limit),
             hedge::backed_up(clock, Duration::ZERO, first, anew),
         );
-        let count = match answer.await {
-            Some(Ok((connection, count))) => {
+        // A failure may be about these keys alone, so only a timeout is shared.
+        let count = match answer.await.transpose()? {
+            Some((connection, count)) => {
                 last.connection = Some(connection);
-                Ok(count)
+                Ok(count?)
             }
-            // It may be about these keys alone, so it is not shared.
-            Some(Err(failure)) => return Err(failure),
             None => Err(timed_out()),
         };
         last.answer = Some((begun, wanted, count.clone()));
@@ -108,11 +110,12 @@ async fn connect(server: &Config, run: Option<&str>) -> Result<RawConnection, Fa
     Ok(connection)
 }
 
+/// A server that refuses the commands leaves the connection usable, so only the count fails then.
 async fn wait(
     mut connection: RawConnection,
     keys: &Keys,
     wanted: u32,
-) -> Result<(RawConnection, u32), Failure> {
+) -> Result<(RawConnection, Result<u32, Failure>), Failure> {
     let mut both = Pipeline::new();
     both.cmd("SET")
         .arg(format!("{}:copied", keys.fence()))
@@ -124,12 +127,22 @@ async fn wait(
         .inner
         .send_packed_commands(&both, 0, both.len())
         .await;
-    let replies = replies.and_then(|replies| Value::Array(replies).extract_error());
-    let replies = replies.map_err(|error| match error.redirect_node() {
+    let explain = |error: RedisError| match error.redirect_node() {
         Some(_) => Failure::no_answer("the slot is being migrated"),
         None => failure::from_error(&error, Sent::Maybe),
-    })?;
+    };
+    let replies = Value::Array(replies.map_err(explain)?).extract_error();
+    let replies = match replies.map_err(explain) {
+        Err(refusal) if is_refusal(&refusal) => return Ok((connection, Err(refusal))),
+        replies => replies?,
+    };
     let count = array(&replies).and_then(|replies| number(replies.last()?));
     let count = count.and_then(|count| u32::try_from(count).ok());
-    Ok((connection, count.ok_or_else(|| failure::garbage("WAIT"))?))
+    let count = count.ok_or_else(|| failure::garbage("WAIT"))?;
+    Ok((connection, Ok(count)))
+}
+
+/// Whether a new connection would get the same error reply. That of a proxy may be about this one.
+fn is_refusal(failure: &Failure) -> bool {
+    failure.is_caused_by(Cause::MissingPermission) || failure.kind() == ErrorKind::Unsupported
 }
