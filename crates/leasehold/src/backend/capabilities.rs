@@ -46,7 +46,8 @@ pub struct Capabilities {
     /// The TTL of locks that ask for none of their own.
     pub ttl: Ttl,
     /// The longest TTL that it grants.
-    pub(crate) max_ttl: Ttl,
+    #[doc(hidden)] // for the driver and the benchmarks
+    pub max_ttl: Ttl,
     /// After how many milliseconds those who watch all locks may list them again: seldom where each
     /// request is paid for.
     pub watch_every_ms: u32,
