@@ -94,11 +94,12 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
    */
   @Override
   public Optional<SimpleLock> lock(LockConfiguration configuration) {
+    long requested = System.nanoTime();
     try {
       return describe(configuration)
           .tryAcquireConfirmingExpiry(
               settings.fastRecovery() ? Duration.ZERO : configuration.getLockAtMostFor())
-          .map(guard -> start(guard, configuration));
+          .map(guard -> start(guard, configuration, requested));
     } catch (InterruptedException interrupted) {
       Thread.currentThread().interrupt();
       return Optional.empty();
@@ -124,8 +125,8 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     return locks.lock(configuration.getName()).withAtLeast(configuration.getLockAtLeastFor());
   }
 
-  private SimpleLock start(Guard guard, LockConfiguration configuration) {
-    var run = new Run(locks, guard, configuration.getName(), settings);
+  private SimpleLock start(Guard guard, LockConfiguration configuration, long requested) {
+    var run = new Run(locks, guard, configuration.getName(), settings, requested);
     Deque<WeakReference<Run>> runs = RUNS.get();
     runs.removeIf(it -> Optional.ofNullable(it.get()).map(Run::isUnlocked).orElse(true));
     runs.push(new WeakReference<>(run));

@@ -4,12 +4,10 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import dev.leasehold.Guard;
-import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Lease;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LockLostException;
-import dev.leasehold.UnsupportedFeatureException;
 import dev.leasehold.internal.CriticalSection;
 import dev.leasehold.shedlock.LeaseholdLockProvider.Settings;
 import java.time.Duration;
@@ -38,13 +36,18 @@ final class Run {
   private static final ScheduledExecutorService TIMERS = timers();
   private static final Duration LONGEST_LEASE = Duration.ofDays(1);
 
+  /** In the text of a lease. It has the milliseconds from the grant. */
+  private static final int MINIMUM_HOLD_FIELD = 5;
+
   final Guard guard;
   private final CriticalSection section;
   private final Leasehold locks;
   private final String name;
   private final Settings settings;
   private final Thread worker = Thread.currentThread();
-  private final long granted = System.nanoTime();
+
+  /** Before the grant, so that a hold which the store counts from that never ends early. */
+  private final long requested;
 
   /** Not a monitor, which would pin a virtual thread while it waits for the store. */
   private final Lock mutex = new ReentrantLock();
@@ -55,15 +58,16 @@ final class Run {
   private @Nullable ScheduledFuture<?> timer;
   private boolean hasInterrupted;
 
-  /** Where an extension's {@code lockAtLeastFor} ends, counted from the grant. */
+  /** Where an extension's {@code lockAtLeastFor} ends, counted from the request. */
   private Duration extendedHold = Duration.ZERO;
 
-  Run(Leasehold locks, Guard guard, String name, Settings settings) {
+  Run(Leasehold locks, Guard guard, String name, Settings settings, long requested) {
     this.locks = locks;
     this.guard = guard;
     section = CriticalSection.enter(guard);
     this.name = name;
     this.settings = settings;
+    this.requested = requested;
   }
 
   SimpleLock start(Duration lockAtMostFor) {
@@ -143,19 +147,15 @@ final class Run {
 
   /** How long the lock must outlast its renewals, or zero if the TTL does. */
   private Duration crashHold(Duration lockAtMostFor) {
-    return settings.fastRecovery() || lockAtMostFor.compareTo(guard.ttl()) <= 0
+    return settings.fastRecovery()
+            || !hasMinimumHolds()
+            || lockAtMostFor.compareTo(guard.ttl()) <= 0
         ? Duration.ZERO
         : Collections.min(List.of(lockAtMostFor, LONGEST_LEASE));
   }
 
-  private void holdThroughACrash(Duration span) throws InterruptedException {
-    try {
-      if (!span.isZero()) {
-        guard.extend(span);
-      }
-    } catch (InvalidArgumentException | UnsupportedFeatureException tooLong) {
-      // Redlock and ZooKeeper limit a lease, and have no such hold from the grant either.
-    }
+  private boolean hasMinimumHolds() {
+    return !locks.store().matches("(?i)(redlock|zookeeper).*");
   }
 
   /** Returns whether the lock is still held. */
@@ -164,10 +164,10 @@ final class Run {
     expireIfDue();
     try {
       guard.check();
-      if (span.compareTo(guard.ttl()) > 0) {
-        guard.extend(span); // so that a crash keeps it too
+      Duration afterACrash = Collections.max(List.of(span, crashHold(terms.getLockAtMostFor())));
+      if (afterACrash.compareTo(guard.ttl()) > 0) {
+        guard.extend(afterACrash);
       }
-      holdThroughACrash(crashHold(terms.getLockAtMostFor()));
       extendedHold = age().plus(span);
       return true;
     } catch (LockLostException lost) {
@@ -220,9 +220,25 @@ final class Run {
     }
   }
 
-  /** A lease outlasts a shutdown of the client, and does not delay it. */
+  /** The hold outlasts a shutdown of the client, and does not delay it. */
   private void releaseAfterHold() throws InterruptedException {
     Lease lease = guard.intoLease();
+    if (hasMinimumHolds()) {
+      // Now, because only a release cuts the hold of lockAtMostFor, and the process may end.
+      locks.release(withExtendedHold(lease));
+    } else {
+      releaseByTimer(lease);
+    }
+  }
+
+  private Lease withExtendedHold(Lease lease) {
+    String[] fields = lease.encode().split(":", -1);
+    long millis = Math.max(Long.parseLong(fields[MINIMUM_HOLD_FIELD]), extendedHold.toMillis());
+    fields[MINIMUM_HOLD_FIELD] = Long.toString(millis);
+    return Lease.decode(String.join(":", fields));
+  }
+
+  private void releaseByTimer(Lease lease) throws InterruptedException {
     Duration rest = extendedHold.minus(age());
     Lease kept = rest.compareTo(guard.ttl()) > 0 ? locks.renew(lease, rest) : lease;
     Runnable release =
@@ -255,7 +271,7 @@ final class Run {
   }
 
   private Duration age() {
-    return Duration.ofNanos(System.nanoTime() - granted);
+    return Duration.ofNanos(System.nanoTime() - requested);
   }
 
   private void locked(Runnable action) {

@@ -11,6 +11,9 @@ import dev.leasehold.Guard;
 import dev.leasehold.Holder;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LockLostException;
+import dev.leasehold.TestStore;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -139,6 +142,32 @@ class ProviderTest extends Fixture {
       assertThat(node.drain(Duration.ofSeconds(20))).isEmpty();
       List<Holder> holders = patiently(() -> other.inspect(name)).holders();
       assertThat(holders.get(0).remaining().orElseThrow()).isGreaterThan(Duration.ofMinutes(50));
+    }
+  }
+
+  @Test
+  void anExtendedMinimumHoldReplacesLockAtMostForAtTheUnlock() throws Exception {
+    Duration day = Duration.ofDays(1);
+    provider.lock(job(day)).orElseThrow().extend(day, HOUR).orElseThrow().unlock();
+    assertThat(remaining()).isBetween(HOUR.minusMinutes(1), HOUR.plusMinutes(1));
+  }
+
+  @Test
+  void onRedlockAnExtensionKeepsTheTtl() throws Exception {
+    // The test's store answers in place of the nodes.
+    try (var store = TestStore.open();
+        var a = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+        var b = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+        var c = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+        var node =
+            Leasehold.connect(
+                "redlock://127.0.0.1:%s,127.0.0.1:%s,127.0.0.1:%s"
+                    .formatted(a.getLocalPort(), b.getLocalPort(), c.getLocalPort()))) {
+      SimpleLock lock =
+          new LeaseholdLockProvider(node).withKeepAlive(true).lock(job(ZERO)).orElseThrow();
+      lock = lock.extend(HOUR, ZERO).orElseThrow();
+      assertThat(currentGuard().remaining()).isLessThanOrEqualTo(currentGuard().ttl());
+      lock.unlock();
     }
   }
 
