@@ -1,6 +1,7 @@
 package dev.leasehold;
 
 import dev.leasehold.internal.GuardObserver;
+import dev.leasehold.internal.SkippedChecks;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Collections;
@@ -35,7 +36,6 @@ public final class Guard implements AutoCloseable {
   private final Map<String, Long> tokens;
   private final Json grant;
   private final Mode mode;
-  private volatile boolean checksCommits = true;
 
   /** Whether it was closed or handed over. It changes under this guard's monitor. */
   private final AtomicBoolean hasEnded;
@@ -120,12 +120,7 @@ public final class Guard implements AutoCloseable {
    * They can then commit after its release or its loss, as to record a side effect or a failure.
    */
   public void skipCommitChecks() {
-    checksCommits = false;
-  }
-
-  /** {@return false after {@link #skipCommitChecks}} */
-  public boolean checksCommits() {
-    return checksCommits;
+    SkippedChecks.add(this);
   }
 
   /**

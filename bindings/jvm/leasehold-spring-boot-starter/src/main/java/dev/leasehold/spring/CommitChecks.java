@@ -4,6 +4,7 @@ import dev.leasehold.Guard;
 import dev.leasehold.LockLostException;
 import dev.leasehold.internal.CriticalSection;
 import dev.leasehold.internal.GuardObserver;
+import dev.leasehold.internal.SkippedChecks;
 import dev.leasehold.spring.LockContext.Frame;
 import java.util.ArrayList;
 import org.jspecify.annotations.Nullable;
@@ -101,7 +102,7 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
       }
       if (method.fence()
           && guard.isHeld()
-          && PendingCommit.existing().filter(it -> it.hasClaimed(guard)).isEmpty()
+          && PendingCommit.existing().filter(it -> it.covers(guard)).isEmpty()
           && !method.hasWarnedOfCommit().getAndSet(true)) {
         LockContext.LOG.warn(
             "@WithLock on {}: a transaction commits without a claim, so a holder that is paused"
@@ -119,7 +120,7 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
       try {
         guard.check();
       } catch (LockLostException lost) {
-        if (guard.checksCommits() && !isClosed(guard, lost)) {
+        if (!SkippedChecks.contains(guard) && !isClosed(guard, lost)) {
           throw veto(lost, guard, optOut);
         }
       }

@@ -4,11 +4,13 @@ import static org.springframework.transaction.support.TransactionSynchronization
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
 
 import dev.leasehold.Guard;
+import dev.leasehold.internal.SkippedChecks;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.PersistenceException;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.WeakHashMap;
 import java.util.stream.Stream;
 import org.hibernate.Session;
@@ -20,7 +22,11 @@ import org.springframework.util.ClassUtils;
  * would return those instead of the current rows. Open-in-view keeps one context for a request.
  */
 final class EarlierReads {
-  static final boolean HAS_JPA = isPresent("org.springframework.orm.jpa.EntityManagerHolder");
+  /** Some libraries depend on Spring's support for JPA, but not on JPA. */
+  static final boolean HAS_JPA =
+      isPresent("jakarta.persistence.EntityManager")
+          && isPresent("org.springframework.orm.jpa.EntityManagerHolder");
+
   private static final boolean HAS_HIBERNATE = isPresent("org.hibernate.Session");
 
   /** For the holder of each context, the locks that came too late. */
@@ -44,16 +50,26 @@ final class EarlierReads {
     }
   }
 
-  /** Throws if a lock that is still held came too late for this thread's context. */
   static void refuse() {
-    for (Object resource : getResourceMap().values()) {
-      for (Guard guard : late(resource).filter(Guard::checksCommits).toList()) {
-        throw new IllegalStateException(
-            ("entities were read before lock %s, so this transaction could write stale values; set"
-                    + " spring.jpa.open-in-view=false, and read entities only under the lock")
-                .formatted(guard.fencingTokens().keySet()));
-      }
+    Optional<IllegalStateException> refusal = refusal();
+    if (refusal.isPresent()) {
+      throw refusal.get();
     }
+  }
+
+  /** There is one if a lock that is still held came too late for this thread's context. */
+  static Optional<IllegalStateException> refusal() {
+    return getResourceMap().values().stream()
+        .flatMap(EarlierReads::late)
+        .filter(it -> !SkippedChecks.contains(it))
+        .findFirst()
+        .map(
+            guard ->
+                new IllegalStateException(
+                    ("entities were loaded or saved before lock %s, so this transaction could write"
+                            + " stale values; set spring.jpa.open-in-view=false, and use entities only"
+                            + " under the lock")
+                        .formatted(guard.fencingTokens().keySet())));
   }
 
   private static Stream<Guard> late(Object resource) {

@@ -2,6 +2,9 @@ package dev.leasehold.spring;
 
 import dev.leasehold.Guard;
 import dev.leasehold.internal.GuardObserver;
+import dev.leasehold.internal.SkippedChecks;
+import java.util.Collection;
+import java.util.function.Consumer;
 import org.springframework.beans.factory.DisposableBean;
 
 /**
@@ -21,23 +24,34 @@ public final class EarlyReleases implements GuardObserver, DisposableBean {
 
   @Override
   public void claimed(Guard guard) {
-    PendingCommit.current().ifPresent(it -> it.claim(guard));
+    noteClaim(it -> it.claim(guard));
+  }
+
+  @Override
+  public void claimed(Collection<Long> tokens) {
+    noteClaim(it -> it.claim(tokens));
   }
 
   @Override
   public void exclusionEnded(Guard guard) {
-    if (guard.checksCommits()) {
-      PendingCommit.current()
-          .filter(it -> !it.hasClaimed(guard) && !TestTransactions.isOwnTransaction())
-          .ifPresent(it -> it.veto(refusal(guard)));
-    }
+    PendingCommit.current()
+        .filter(it -> !it.covers(guard) && !SkippedChecks.contains(guard))
+        .filter(it -> !TestTransactions.isOwnTransaction())
+        .ifPresent(it -> it.veto(refusal(guard)));
+  }
+
+  /** The lock may now end before the commit, which could then no longer tell of earlier reads. */
+  private static void noteClaim(Consumer<PendingCommit> note) {
+    PendingCommit.current()
+        .ifPresent(note.andThen(it -> EarlierReads.refusal().ifPresent(it::veto)));
   }
 
   /** Its stack trace shows the release. */
   private static IllegalStateException refusal(Guard guard) {
     return new IllegalStateException(
         ("lock %s ended before its transaction committed, so the next holder could lose an update;"
-                + " lock outside the transaction, as @WithLock does, or call"
+                + " lock outside the transaction, as @WithLock does (for ShedLock, give"
+                + " @EnableSchedulerLock a lower order), or call"
                 + " guard.skipCommitChecks() if the lock protects no rows")
             .formatted(guard.fencingTokens().keySet()));
   }

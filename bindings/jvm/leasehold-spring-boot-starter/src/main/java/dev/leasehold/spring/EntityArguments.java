@@ -4,6 +4,7 @@ import dev.leasehold.internal.Containers;
 import jakarta.persistence.Embeddable;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.IdClass;
 import jakarta.persistence.metamodel.EntityType;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
@@ -13,6 +14,7 @@ import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.core.annotation.MergedAnnotations;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.util.ReflectionUtils;
@@ -27,15 +29,16 @@ final class EntityArguments {
   static void refuse(Method method, @Nullable Object[] arguments, BeanFactory beans) {
     for (Object argument : arguments) {
       for (Object it : Containers.contents(argument)) {
-        problem(it, beans)
-            .ifPresent(
-                problem -> {
-                  throw LockedMethod.invalid(
-                      method,
-                      "its argument %s, so saving it could lose an update; pass an id or plain values, and read the entity under the lock"
-                          .formatted(problem),
-                      null);
-                });
+        Optional<String> problem = problem(it, beans);
+        if (problem.isPresent()) {
+          throw LockedMethod.invalid(
+              method,
+              "its argument "
+                  + problem.get()
+                  + ", so saving it could lose an update; pass an id or plain values, and read the"
+                  + " entity under the lock",
+              null);
+        }
       }
     }
   }
@@ -83,10 +86,15 @@ final class EntityArguments {
   }
 
   private static boolean isId(Class<?> type, BeanFactory beans) {
-    return factories(beans)
-        .flatMap(EntityArguments::entities)
-        .flatMap(it -> it.getSingularAttributes().stream())
-        .anyMatch(it -> it.isId() && type.equals(it.getJavaType()));
+    return factories(beans).flatMap(EntityArguments::entities).anyMatch(it -> hasId(it, type));
+  }
+
+  private static boolean hasId(EntityType<?> entity, Class<?> type) {
+    IdClass declared = AnnotationUtils.findAnnotation(entity.getJavaType(), IdClass.class);
+    return declared != null
+        ? type.equals(declared.value())
+        : entity.getSingularAttributes().stream()
+            .anyMatch(it -> it.isId() && type.equals(it.getJavaType()));
   }
 
   private static Stream<EntityManagerFactory> factories(BeanFactory beans) {

@@ -4,7 +4,6 @@ import dev.leasehold.Guard;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.internal.EarlierCommit;
-import dev.leasehold.internal.GuardObserver;
 import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
@@ -89,11 +88,6 @@ public final class LockContext {
   /** This thread's calls, innermost first. */
   static List<Frame> frames() {
     return Stream.iterate(INNERMOST.get(), Objects::nonNull, it -> it.outer).toList();
-  }
-
-  /** Lets {@code guard} end inside this thread's transaction, which it does not protect. */
-  static void allowRelease(Guard guard) {
-    GuardObserver.ALL.forEach(it -> it.claimed(guard));
   }
 
   /** Refuses a lock for which this thread would wait for itself. */

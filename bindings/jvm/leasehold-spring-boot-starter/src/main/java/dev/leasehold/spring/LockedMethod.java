@@ -117,9 +117,9 @@ record LockedMethod(
             .anyMatch(it -> hasCron(it, resolve));
     if (hasCron && !has(method, "net.javacrumbs.shedlock.spring.annotation.SchedulerLock")) {
       throw new IllegalArgumentException(
-          "every instance would run each occurrence of its @Scheduled; to run it once, use"
-              + " locks.cron(name, schedule, zone).run(work) or @SchedulerLock; to run it on each"
-              + " instance, call it from another bean's @Scheduled method");
+          "every instance would run each occurrence of its @Scheduled; to run it once, replace"
+              + " @WithLock with locks.cron(name, schedule, zone).run(work) or @SchedulerLock; to run"
+              + " it on each instance, call it from another bean's @Scheduled method");
     }
   }
 

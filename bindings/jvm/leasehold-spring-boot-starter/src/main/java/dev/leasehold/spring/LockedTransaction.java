@@ -72,7 +72,7 @@ final class LockedTransaction {
   <T extends @Nullable Object, E extends Throwable> T outside(Guard guard, Step<T, E> transaction)
       throws E {
     // The release follows this transaction's commit, whichever other one is open.
-    LockContext.allowRelease(guard);
+    PendingCommit.allowRelease(guard);
     try {
       return transaction.run();
     } catch (Throwable thrown) {

@@ -7,7 +7,9 @@ import static org.springframework.transaction.support.TransactionSynchronization
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
 
 import dev.leasehold.Guard;
+import java.util.Collection;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.Optional;
 import java.util.Set;
 import java.util.WeakHashMap;
@@ -17,8 +19,9 @@ import org.springframework.transaction.support.TransactionSynchronization;
 /** What locks have done in one writing transaction. It is suspended with that transaction. */
 final class PendingCommit implements TransactionSynchronization {
   /** Weak, because a long transaction can have many locked calls in it. */
-  private final Set<Guard> claimed = Collections.newSetFromMap(new WeakHashMap<>());
+  private final Set<Guard> covered = Collections.newSetFromMap(new WeakHashMap<>());
 
+  private final Set<Long> claimedTokens = new HashSet<>();
   private boolean hasClaimed;
   private @Nullable RuntimeException veto;
 
@@ -46,13 +49,24 @@ final class PendingCommit implements TransactionSynchronization {
         : Optional.empty();
   }
 
+  /** Lets {@code guard} end inside this thread's transaction, which it does not protect. */
+  static void allowRelease(Guard guard) {
+    current().ifPresent(it -> it.covered.add(guard));
+  }
+
   void claim(Guard guard) {
-    claimed.add(guard);
+    covered.add(guard);
     hasClaimed = true;
   }
 
-  boolean hasClaimed(Guard guard) {
-    return claimed.contains(guard);
+  void claim(Collection<Long> tokens) {
+    claimedTokens.addAll(tokens);
+    hasClaimed = true;
+  }
+
+  /** Whether it has claimed with the guard or its tokens, or does not need to. */
+  boolean covers(Guard guard) {
+    return covered.contains(guard) || claimedTokens.containsAll(guard.fencingTokens().values());
   }
 
   boolean hasClaimedAny() {

@@ -24,7 +24,7 @@ class RegistryLock extends JavaLock {
 
   @Override
   public void unlock() {
-    LockContext.allowRelease(guard());
+    PendingCommit.allowRelease(guard());
     super.unlock();
   }
 

@@ -51,7 +51,7 @@ final class SelfCalls {
                 throw new IllegalArgumentException(
                     caller
                         + " calls it on this, which bypasses the proxy and takes no lock; move"
-                        + " the call to another bean, or lock the caller too");
+                        + " one of the two to another bean, or give the caller the same lock name");
               });
     }
   }

@@ -29,6 +29,8 @@ public final class WithLockVerifier extends BeanVisitor
         MergedBeanDefinitionPostProcessor,
         PriorityOrdered,
         SmartInitializingSingleton {
+  private static final String TEST_FRAMEWORK = "org.springframework.test.context.";
+
   @SuppressWarnings("NullAway.Init")
   private ConfigurableListableBeanFactory beans;
 
@@ -67,9 +69,15 @@ public final class WithLockVerifier extends BeanVisitor
     return bean;
   }
 
-  /** Spring has not created these objects, or has done so before any post-processor. */
+  /**
+   * Spring has not created these objects, or has done so before any post-processor. In a test's
+   * context, they are the fakes and mocks that replace its beans.
+   */
   @Override
   public void afterSingletonsInstantiated() {
+    if (isLoadedByATest()) {
+      return;
+    }
     for (String name : beans.getSingletonNames()) {
       Object bean = created.containsKey(name) ? null : beans.getSingleton(name);
       if (bean != null) {
@@ -135,6 +143,11 @@ public final class WithLockVerifier extends BeanVisitor
     }
     Method found = ReflectionUtils.findMethod(proxy, method.getName(), method.getParameterTypes());
     return found != null && found.getDeclaringClass().equals(proxy) ? List.of(method) : List.of();
+  }
+
+  private static boolean isLoadedByATest() {
+    return StackWalker.getInstance()
+        .walk(frames -> frames.anyMatch(it -> it.getClassName().startsWith(TEST_FRAMEWORK)));
   }
 
   private static boolean isMock(Object bean) {

@@ -8,6 +8,7 @@ import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.LockLostException;
+import dev.leasehold.jdbc.Fences;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import jakarta.persistence.Embeddable;
 import jakarta.persistence.EmbeddedId;
@@ -16,10 +17,12 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.GeneratedValue;
 import jakarta.persistence.Id;
+import jakarta.persistence.IdClass;
 import jakarta.persistence.MappedSuperclass;
 import jakarta.persistence.OptimisticLockException;
 import jakarta.persistence.Version;
 import java.io.Serializable;
+import java.sql.SQLException;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
@@ -36,6 +39,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaTransactionManager;
@@ -101,6 +105,20 @@ class OpenInViewTest {
     @Id @GeneratedValue Long id;
   }
 
+  @Entity(name = "item")
+  @IdClass(ItemId.class)
+  static class Item {
+    @Id long receipt;
+    @Id long line;
+  }
+
+  @Embeddable
+  @SuppressWarnings("serial")
+  static class ItemId implements Serializable {
+    long receipt;
+    long line;
+  }
+
   record Committed(Executable reaction) {}
 
   @EnableTransactionManagement
@@ -117,7 +135,7 @@ class OpenInViewTest {
       it.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       it.setManagedTypes(
           PersistenceManagedTypes.of(
-              Stream.of(Account.class, Card.class, Receipt.class)
+              Stream.of(Account.class, Card.class, Receipt.class, Item.class)
                   .map(Class::getName)
                   .toArray(String[]::new)));
       it.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create-only"));
@@ -200,6 +218,7 @@ class OpenInViewTest {
         () -> lock.run(guard -> transactions.executeWithoutResult(it -> claimAndDeposit(guard))),
         () -> lock.run(guard -> transactions.executeWithoutResult(it -> deposit())),
         () -> service.withoutLock(() -> lock.run(this::claimAndDeposit)),
+        () -> service.withoutLock(() -> lock.run(this::claimOnTheConnectionAndDeposit)),
         () ->
             service.withoutLock(
                 () -> {
@@ -262,6 +281,19 @@ class OpenInViewTest {
   }
 
   @Test
+  void aLockThatMayEndInsideATransactionIsNoClaim() {
+    Executable program =
+        () -> {
+          new LeaseholdLockRegistry(locks).executeLocked("b", () -> {});
+          account();
+          lock.run(this::claimAndDeposit);
+        };
+    assertThatIllegalStateException()
+        .isThrownBy(() -> service.withoutLock(program))
+        .withMessageContaining("entities were loaded or saved before lock [a]");
+  }
+
+  @Test
   void aLockThatProtectsNoRowsCanSkipTheCheck() throws Throwable {
     Executable sendMail =
         () -> {
@@ -292,7 +324,8 @@ class OpenInViewTest {
     withAssignedId.id = 1;
     Card card = entities.find(Card.class, new CardNumber());
     List<Object> arguments =
-        Arrays.asList(withAssignedId, new Receipt(), card, card.number, new Money(5), null);
+        Arrays.asList(
+            withAssignedId, new Receipt(), card, card.number, new ItemId(), new Money(5), null);
     arguments.forEach(it -> service.lockedWith(it, this::deposit));
     assertThat(balance()).isEqualTo(arguments.size());
     service.read(account(), () -> {});
@@ -344,6 +377,11 @@ class OpenInViewTest {
 
   private void claimAndDeposit(Guard guard) {
     fenced.claim(guard);
+    deposit();
+  }
+
+  private void claimOnTheConnectionAndDeposit(Guard guard) throws SQLException {
+    Fences.claim(DataSourceUtils.getConnection(database), guard);
     deposit();
   }
 

@@ -12,9 +12,13 @@ import dev.leasehold.Lease;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.LockLostException;
+import dev.leasehold.jdbc.Fences;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
@@ -25,6 +29,7 @@ import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
@@ -120,7 +125,8 @@ class PlainLocksTest {
             () -> locks.oncePer("job", Duration.ofHours(1)).runNow(guard -> deposit()),
             () -> withRedissonsIdiom(this::deposit),
             () -> context.publishEvent(new Committing(run)),
-            () -> locks.lock("b").run(other -> lock.run(guard -> fenced.claim(other))));
+            () -> locks.lock("b").run(other -> lock.run(guard -> fenced.claim(other))),
+            () -> locks.lock("b").run(other -> lock.run(guard -> claimAs("a", other))));
     for (Executable it : mistakes) {
       assertThatIllegalStateException()
           .isThrownBy(() -> service.write(it))
@@ -145,6 +151,7 @@ class PlainLocksTest {
     List<Executable> programs =
         List.of(
             () -> lock.run(fenced::claim),
+            () -> lock.run(guard -> claimAs("ledger", guard)),
             () -> afterCommit(lock.acquire()::close),
             () -> afterCommit(() -> lock.tryAcquireAsync().join().orElseThrow().close()),
             () -> context.publishEvent(new Committed(() -> lock.run(Guard::check))),
@@ -304,6 +311,11 @@ class PlainLocksTest {
     locks.simulateLoss(guard.fencingTokens().keySet().iterator().next());
     guard.awaitLoss();
     Service.execute(next);
+  }
+
+  private void claimAs(String resource, Guard guard) throws SQLException {
+    Connection connection = DataSourceUtils.getConnection(jdbc.getDataSource());
+    Fences.claim(connection, Map.of(resource, guard.fencingToken()));
   }
 
   private void depositAndClose(Guard guard) {

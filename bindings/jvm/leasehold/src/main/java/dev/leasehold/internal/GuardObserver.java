@@ -2,6 +2,7 @@ package dev.leasehold.internal;
 
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
+import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -28,6 +29,9 @@ public interface GuardObserver {
 
   /** This thread's transaction has claimed with the guard's tokens. */
   default void claimed(Guard guard) {}
+
+  /** It has claimed with bare tokens, perhaps for resources with other names than their locks'. */
+  default void claimed(Collection<Long> tokens) {}
 
   /** The guard was closed, as opposed to handed over. */
   default void released(Guard guard) {}

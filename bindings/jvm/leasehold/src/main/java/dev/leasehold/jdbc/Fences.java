@@ -90,6 +90,7 @@ public final class Fences {
     } catch (StaleTokenException stale) {
       throw aborting(connection, stale);
     }
+    GuardObserver.ALL.forEach(it -> it.claimed(tokens.values()));
   }
 
   /**
