@@ -1,10 +1,46 @@
-//! A listing that outlasts the history of the API server's etcd.
+//! What a listing costs, and one that outlasts the history of the API server's etcd.
 
 use leasehold::backend::{AnyBackend, Backend};
 use serde_json::json;
 
-use super::*;
+use super::{mock::Mock, *};
 use crate::common::retry;
+
+/// A Lease of 30 s, which another program has renewed at this `second` of the mock's clock.
+fn renewed_at(name: &str, second: u8) -> Value {
+    let time = format!("2024-01-01T00:00:{second:02}Z");
+    let managers = json!([{ "manager": "other", "time": time, "fieldsV1": { "f:spec": {} } }]);
+    json!({
+        "kind": "Lease",
+        "metadata": { "name": name, "managedFields": managers },
+        "spec": { "holderIdentity": "other", "leaseDurationSeconds": 30, "renewTime": time },
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listing_rereads_only_the_leases_that_seem_to_have_expired() {
+    const NAMES: usize = 100;
+    let server = Mock::start().await;
+    let client = connect(&server.url()).await;
+    let before = {
+        let mut state = server.state();
+        state.second = 50;
+        for name in (0..NAMES).map(|it| format!("job-{it}")) {
+            let lease = renewed_at(&name, 50);
+            state.listed.push(lease.clone());
+            state.leases.insert(name, lease);
+        }
+        state.listed[0] = renewed_at("job-0", 0);
+        state.listed[0]["spec"]["holderIdentity"] = "former".into();
+        state.requests
+    };
+    let listed = client.list("").await.unwrap();
+    let holders = listed.iter().map(|it| it.holders[0].note.as_deref());
+    assert_eq!(Vec::from_iter(holders), [Some("other"); NAMES]);
+    // It takes two, unless a slow one is hedged.
+    let requests = server.state().requests - before;
+    assert!(requests < 10, "{requests} requests");
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: restarts an API server"]

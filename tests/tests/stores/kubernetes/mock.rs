@@ -23,6 +23,8 @@ pub(super) struct Mock {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) leases: BTreeMap<String, Value>,
+    /// What a listing shows, which is a snapshot from its beginning.
+    pub(super) listed: Vec<Value>,
     version: u64,
     /// Its clock stands still at this second of a minute long ago.
     pub(super) second: u8,
@@ -81,7 +83,7 @@ impl State {
             _ if method != Method::GET => self.put(serde_json::from_str(body).unwrap()),
             Some(name) => self.leases.get(name).cloned().ok_or(StatusCode::NOT_FOUND),
             None => Ok(
-                json!({ "kind": "LeaseList", "items": [], "metadata": { "resourceVersion": "1" } }),
+                json!({ "kind": "LeaseList", "items": self.listed, "metadata": { "resourceVersion": "1" } }),
             ),
         };
         let (status, body) = match found {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use leasehold_core::register::WRITTEN;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -31,7 +32,7 @@ pub struct Leases {
 /// How long a Lease stays after its last write.
 const UNUSED: Duration = Duration::from_secs(600);
 
-/// How many keys a page of a listing has at most. Each is then read.
+/// How many keys a page of a listing has at most.
 const PAGE: usize = 256;
 
 const SECOND: u64 = 1_000_000;
@@ -79,14 +80,12 @@ impl Leases {
         }
     }
 
-    /// `wall` is this machine's clock after the reply arrived.
-    fn found(reply: Reply, wall: u64) -> Found<Lease> {
-        let lease = Lease::new(reply.body);
-        let date = reply.date.unwrap_or(wall / SECOND);
+    /// `date` is the server's clock in its reply, and `wall` this machine's after that arrived.
+    fn found(lease: Lease, date: Option<u64>, wall: u64) -> Found<Lease> {
         Found {
-            text: lease.text(reply.date, wall),
-            age: lease.age(reply.date),
-            floor: floor(&lease, date, wall),
+            text: lease.text(date, wall),
+            age: lease.age(date),
+            floor: floor(&lease, date.unwrap_or(wall / SECOND), wall),
             version: lease,
         }
     }
@@ -179,6 +178,19 @@ fn key_in_use(lease: &Lease, prefix: &str) -> Option<String> {
     key.map(String::from)
 }
 
+/// Whether none of its holders and waiters can have expired. Every page of a listing shows the state
+/// at the first, so one that seems expired may have been renewed since, and must be read again.
+fn is_unexpired(found: &Found<Lease>) -> bool {
+    let (Some(age), Some(state)) = (found.age, register::wire::parse(&found.text)) else {
+        return false;
+    };
+    // The age is the difference of two whole seconds, less one.
+    let now = WRITTEN.after(age + Duration::from_secs(2));
+    let holders = state.entry.members.iter().map(|it| it.expires);
+    let waiters = state.entry.queue.iter().map(|it| it.alive_until);
+    holders.chain(waiters).all(|end| end > now)
+}
+
 /// Leaves room for some grants below the next second.
 const MAX_FRACTION: u64 = SECOND - 1000;
 
@@ -219,7 +231,8 @@ impl Register for Leases {
 
     async fn read(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
         let reply = self.fetch(key).await?;
-        Ok(reply.map(|it| Self::found(it, self.api.config.clock.wall_micros())))
+        let wall = self.api.config.clock.wall_micros();
+        Ok(reply.map(|it| Self::found(Lease::new(it.body), it.date, wall)))
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
@@ -232,7 +245,7 @@ impl Register for Leases {
             };
             let Some(reply) = reply else { continue };
             let (date, wall) = (reply.date, self.api.config.clock.wall_micros());
-            let found = Self::found(reply, wall);
+            let found = Self::found(Lease::new(reply.body), date, wall);
             let lease = &found.version;
             if lease.is_coordinated() {
                 let message = "the Lease is under coordinated leader election (spec.strategy)";
@@ -291,7 +304,12 @@ impl Register for Leases {
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Lease>, Failure> {
         let mut keys = Vec::new();
-        let visit = |lease: Lease, _| keys.extend(key_in_use(&lease, prefix).map(|it| (it, None)));
+        let visit = |lease: Lease, date| {
+            if let Some(key) = key_in_use(&lease, prefix) {
+                let found = Self::found(lease, date, self.api.config.clock.wall_micros());
+                keys.push((key, Some(found).filter(is_unexpired)));
+            }
+        };
         let next = self.list(PAGE, Cursor::text(cursor)?, visit).await?;
         Ok((keys, next.map(Cursor::new)))
     }
