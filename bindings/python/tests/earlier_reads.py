@@ -1,6 +1,8 @@
 """An update of values that SQLAlchemy read before the lock is refused, and similar programs run."""
 
+import sqlite3
 from collections.abc import Callable
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import sqlalchemy as sa
@@ -22,6 +24,11 @@ class EarlierReads(Bank):
     def deposit(self) -> None:
         self.session.get_one(Account, 7).balance += 1
         self.session.commit()
+
+    def assert_refused(self, session: Session) -> None:
+        with session as self.session:
+            self.account = session.get_one(Account, 7)
+            self.assertRaisesRegex(Invalid, "before the lock", self.locks.locked("a")(self.deposit))
 
     def test_an_update_of_an_object_that_the_session_did_not_reload_is_refused(self) -> None:
         reads: list[Callable[[], Any]] = [
@@ -92,6 +99,23 @@ class EarlierReads(Bank):
             self.locks.locked("a")(self.deposit)()
         self.assertEqual(self.balance(), 1)
 
+    def test_repeatable_read_does_not_protect_an_object_from_an_earlier_transaction(self) -> None:
+        strict = self.engine.execution_options(isolation_level="REPEATABLE READ")
+        session = Session(strict, expire_on_commit=False)
+        self.account = session.get_one(Account, 7)
+        session.commit()
+        self.assert_refused(session)
+
+    def test_a_strict_default_of_the_server_does_not_protect_autocommit(self) -> None:
+        strict = {"options": "-c default_transaction_isolation=serializable"}
+        engine = sa.create_engine(self.address, isolation_level="AUTOCOMMIT", connect_args=strict)
+        self.addCleanup(engine.dispose)
+        self.assert_refused(Session(engine))
+
+    def test_a_change_from_before_the_lock_does_not_excuse_another_column(self) -> None:
+        self.account.id = 8
+        self.assert_refused(self.session)
+
     def test_an_update_that_the_database_computes_passes(self) -> None:
         with self.locks.lock("a"):
             self.session.get_one(Account, 7).balance = Account.balance + 1
@@ -132,6 +156,27 @@ class EarlierReads(Bank):
                     self.account = self.session.get_one(Account, 7)
                     self.locks.locked("a")(self.deposit)()
         self.assertEqual(self.balance(), 2)
+
+    def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
+        other = sa.create_engine("sqlite://")
+        self.addCleanup(other.dispose)
+        with other.begin() as db:
+            session = Session(db, binds={Account: self.engine})
+            session.execute(sa.select(1))
+            self.assert_refused(session)
+
+    def test_a_session_that_commits_the_connection_that_it_was_given_is_checked(self) -> None:
+        with self.engine.connect() as db:
+            self.assert_refused(Session(db))
+
+    def test_a_file_is_checked_even_if_the_url_does_not_name_it(self) -> None:
+        path = f"{self.enterContext(TemporaryDirectory())}/bank.db"
+        engine = sa.create_engine("sqlite://", creator=lambda: sqlite3.connect(path))
+        self.addCleanup(engine.dispose)
+        with engine.begin() as db:
+            Base.metadata.create_all(db)
+            db.execute(sa.insert(Account).values(id=7, balance=0))
+        self.assert_refused(Session(engine))
 
 
 class SnapshotsOnMysql(Bank):

@@ -136,6 +136,17 @@ class Django(Transactions):
             self.deposit()
             guard.release()
 
+    def test_each_call_of_an_atomic_function_is_another_transaction(self) -> None:
+        step = self.atomic()(lambda work: work())
+        guard = self.locks.lock("a").acquire()
+        step(self.deposit)
+        step(guard.release)
+        guard = self.locks.lock("a").acquire()
+        step(lambda: claim(connections[self.alias], guard))
+        with self.refused():
+            step(lambda: (self.deposit(), guard.release()))
+        self.assertEqual(self.balance(), 1)
+
     def test_a_claim_or_the_option_lets_the_commit_follow_the_release(self) -> None:
         with self.atomic(), self.locks.lock("a") as guard:
             claim(connections[self.alias], guard)
@@ -322,6 +333,21 @@ class SqlAlchemy(Transactions):
                 attempt(session)
         self.assertEqual(self.balance(), 0)
 
+    def test_the_writes_of_a_released_savepoint_belong_to_its_parent(self) -> None:
+        with Session(self.engine) as session:
+            with self.locks.lock("a"), session.begin_nested() as outer:
+                with session.begin_nested(), session.begin_nested():
+                    session.execute(DEPOSIT)
+                outer.rollback()
+            session.commit()
+            with self.refused(), self.locks.lock("a"), session.begin_nested():
+                with session.begin_nested():
+                    session.execute(DEPOSIT)
+                with session.begin_nested() as sibling:
+                    session.execute(DEPOSIT)
+                    sibling.rollback()
+        self.assertEqual(self.balance(), 0)
+
     def test_a_commit_a_claim_a_read_or_autocommit_passes(self) -> None:
         with Session(self.engine) as session:
             with self.locks.lock("a"):
@@ -338,6 +364,12 @@ class SqlAlchemy(Transactions):
             db.execute(DEPOSIT)
         self.assertEqual(self.balance(), 4)
 
+    def test_a_write_to_the_program_s_own_table_of_fences_is_no_claim(self) -> None:
+        with self.engine.connect() as db:
+            db.execute(sa.text("ALTER TABLE fences RENAME COLUMN fence TO height"))
+            with self.refused(), self.locks.lock("a"):
+                db.execute(sa.text("INSERT INTO fences (resource, height) VALUES ('garden', 2)"))
+
     def test_a_test_s_session_commits_inside_the_test_s_transaction(self) -> None:
         for mode in ("create_savepoint", "conditional_savepoint"):
             with self.engine.connect() as db:
@@ -345,6 +377,12 @@ class SqlAlchemy(Transactions):
                 with Session(db, join_transaction_mode=mode) as session, self.locks.lock("a"):
                     self.deposit(session)
                     session.commit()
+
+    def test_a_session_that_only_closes_leaves_its_connection_s_writes_uncommitted(self) -> None:
+        with self.engine.connect() as db, self.refused(), self.locks.lock("a"):
+            db.execute(DEPOSIT)
+            with Session(db) as session:
+                session.get(Account, 7)
 
     def test_no_listener_changes_how_queries_run(self) -> None:
         """In SQLAlchemy 2.0, an empty one breaks `yield_per` with `selectinload`."""

@@ -22,6 +22,8 @@ class _Source(Enum):
     QUERY = auto()
     LOCKED_ROW = auto()
     """The transaction has read it `FOR UPDATE`, or has inserted it."""
+    PROGRAM = auto()
+    """The program had already changed the attribute."""
 
 
 # The source of each attribute. The key None stands for those without an entry.
@@ -57,11 +59,18 @@ def _reporting(get: Callable[..., Any]) -> Callable[..., Any]:
         if found is not default:
             for writes in watching.get():
                 # No query has loaded an object that the session inserted itself.
-                if writes.is_open and (state := inspect(found)).runid and not state.modified:
-                    _sources_of(writes, state).setdefault(None, _Source.SESSION)
+                if writes.is_open and (state := inspect(found)).runid:
+                    _on_reuse(state, _sources_of(writes, state))
         return found
 
     return wrapper
+
+
+def _on_reuse(state: Any, sources: _Sources) -> None:
+    if None not in sources:
+        sources[None] = _Source.SESSION
+        for key in state.committed_state:
+            sources.setdefault(key, _Source.PROGRAM)
 
 
 def _on_load(state: Any, context: Any, keys: Iterable[str] | None = None) -> None:
@@ -91,21 +100,23 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
     readers = [
         it for it in watching.get() if state in _sources.get(it, ()) and it.excludes_others()
     ]
-    if not readers or mapper.version_id_col is not None or _is_test(state.session, connection):
+    if not readers or mapper.version_id_col is not None:
         return
     for key in _replaced(state):
         # Of nested locks, any may be the one that protects the row.
         problems = [_problem(it, state, key, connection) for it in readers]
-        if all(problems):
+        if all(problems) and not _is_test(state.session, connection):
             raise refused(f"this {mapper.class_.__name__} {problems[0]}")
 
 
 def _is_test(session: Any, connection: Any) -> bool:
-    """A test gives its own session to the code under test, on its connection or in memory."""
-    url = connection.engine.url
-    if url.get_backend_name() == "sqlite" and url.database in (None, "", ":memory:"):
+    """A test shares its session with the code under test, in an outer transaction or in memory."""
+    _, transaction, commits, _ = session.get_transaction()._connections[connection]
+    if not commits or transaction is not connection.get_transaction():
         return True
-    return any(not is_own for *_, is_own in session.get_transaction()._connections.values())
+    return connection.dialect.name == "sqlite" and not any(
+        file for *_, file in connection.exec_driver_sql("PRAGMA database_list").all()
+    )
 
 
 def _replaced(state: Any) -> Iterable[str]:
@@ -119,7 +130,7 @@ def _replaced(state: Any) -> Iterable[str]:
 def _problem(writes: Writes, state: Any, key: str, connection: Any) -> str | None:
     sources = _sources[writes][state]
     source = sources.get(key) or sources.get(None)
-    if source is _Source.SESSION and not _refuses_lost_updates(connection):
+    if source is _Source.SESSION and not _refuses_lost_updates(state.session, connection):
         return (
             "was loaded before the lock, so updating it can undo another holder's work: call "
             "claim() or session.refresh() first in the lock"
@@ -132,9 +143,14 @@ def _problem(writes: Writes, state: Any, key: str, connection: Any) -> str | Non
     return None
 
 
-def _refuses_lost_updates(connection: Any) -> bool:
-    strict = ("REPEATABLE READ", "SERIALIZABLE")
-    return connection.dialect.name == "postgresql" and connection.get_isolation_level() in strict
+def _refuses_lost_updates(session: Any, connection: Any) -> bool:
+    """PostgreSQL protects only what the same transaction has read."""
+    return (
+        connection.dialect.name == "postgresql"
+        and session.expire_on_commit
+        and not is_autocommit(connection)
+        and connection.get_isolation_level() in ("REPEATABLE READ", "SERIALIZABLE")
+    )
 
 
 def _has_older_snapshot(connection: Any, writes: Writes) -> bool:

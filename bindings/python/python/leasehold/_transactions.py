@@ -107,7 +107,7 @@ def is_locked_write(sql: object) -> bool:
 
 
 def is_claim(sql: str) -> bool:
-    return sql.startswith("INSERT INTO fences ")
+    return sql.startswith("INSERT INTO fences (resource, fence) ")
 
 
 def note(transaction: object, abort: Callable[[Any, Writes], bool], sql: str = "") -> None:

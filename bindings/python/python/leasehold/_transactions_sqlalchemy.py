@@ -45,6 +45,11 @@ def _on_savepoint_rollback(connection: Any, *_: object) -> None:
         forget(connection.get_transaction(), _first_writes.pop(savepoint, ()))
 
 
+def _on_savepoint_release(connection: Any, *_: object) -> None:
+    if (savepoint := connection.get_nested_transaction()) and (outer := savepoint._previous_nested):
+        _first_writes.setdefault(outer, []).extend(_first_writes.pop(savepoint, ()))
+
+
 def _abort_connection(transaction: Any, _: Writes) -> bool:
     connection = transaction.connection
     if not transaction.is_active or connection.invalidated or is_autocommit(connection):
@@ -89,10 +94,10 @@ def _on_session_commit(session: Any) -> None:
         raise uncommitted()
 
 
-def _on_session_end(_: object, transaction: Any) -> None:
+def _after_session_commit(session: Any) -> None:
     """A test binds its session to a transaction that it never commits."""
-    if transaction.parent is None:
-        for root in filter(None, _roots(transaction)):
+    if not session.in_nested_transaction():
+        for root in filter(None, _roots(session.get_transaction())):
             forget(root, watching.get())
 
 
@@ -106,10 +111,11 @@ if hasattr(orm, "ORMExecuteState"):  # version 1.4 or later
     event.listen(engine.Engine, "after_cursor_execute", _on_statement)
     event.listen(engine.Engine, "commit", _on_commit)
     event.listen(engine.Engine, "rollback_savepoint", _on_savepoint_rollback)
+    event.listen(engine.Engine, "release_savepoint", _on_savepoint_release)
     # In SQLAlchemy 2.0, any listener for `do_orm_execute` breaks `yield_per` with `selectinload`.
     _session: Any = orm.Session
     _session._connection_for_bind = _reporting(_session._connection_for_bind)
     event.listen(orm.Session, "after_attach", _on_session_use)
     event.listen(orm.Session, "before_commit", _on_session_commit)
-    event.listen(orm.Session, "after_transaction_end", _on_session_end)
+    event.listen(orm.Session, "after_commit", _after_session_commit)
     listen()
