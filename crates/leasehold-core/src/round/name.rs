@@ -64,7 +64,7 @@ impl<V: Clone + PartialEq> NameState<V> {
         let is_fresh = known.age.is_some();
         let mut draft = self.cache.draft_above(base, known, &commands, clocks);
         if is_fresh {
-            (self.shedding).observe(&draft.before.queue, &commands, now, conditions);
+            (self.shedding).observe(&draft.before, &commands, now, conditions);
         }
         let mut shed = Vec::new();
         if let Some((known, clocks)) = spare {

@@ -9,6 +9,7 @@ use crate::{Instant, Mode, entry::Waiter};
 const WINDOW: u32 = 2;
 
 /// A moving average of the time that each hand-off takes. Waiters that give up look like hand-offs.
+/// Long holds are left out, because they say nothing about the queue after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
     last: Option<Sample>,
@@ -26,12 +27,14 @@ struct Sample {
 
 impl Progress {
     /// Takes in the live waiters of a value that was just read. `has_stayed` says that a waiter of
-    /// this process has been among them since the last call. Waiters give up after about `timeout`.
+    /// this process has been among them since the last call. Waiters give up after about `timeout`,
+    /// and only a long hold lets more than `slowest` pass between their joins or their departures.
     pub(super) fn observe(
         &mut self,
         queue: &[&Waiter],
         has_stayed: bool,
         timeout: Duration,
+        slowest: Duration,
         now: Instant,
     ) {
         let length = hand_offs(queue.iter().copied());
@@ -46,16 +49,19 @@ impl Progress {
         let earlier = queue.iter().filter(|it| it.ticket <= last.last_ticket);
         let left = hand_offs(earlier.copied());
         let (gap, passed) = (now - last.at, last.hand_offs.saturating_sub(left));
+        let changes = passed.max(length - left);
         let is_fast = |pace: Duration| pace < self.pace() && pace * last.hand_offs < timeout / 2;
         if passed as usize >= SHORT_QUEUE && is_fast(gap / passed) {
             // Waiters that give up cannot explain this speed, so the average is outdated.
             (self.elapsed, self.hand_offs) = (gap, passed);
-        } else if left > 0 || has_stayed {
-            self.elapsed += gap;
-            self.hand_offs += passed;
-        } else {
+        } else if left == 0 && !has_stayed {
             // The earlier waiters may have left long ago, so this is only an upper bound.
             self.set_pace(self.pace().min(gap / last.hand_offs));
+        } else if changes == 0 {
+            self.last = sample.map(|it| Sample { at: last.at, ..it });
+        } else if gap <= slowest * changes {
+            self.elapsed += gap;
+            self.hand_offs += passed;
         }
         let window = WINDOW * length.max(last.hand_offs);
         if self.hand_offs > window {

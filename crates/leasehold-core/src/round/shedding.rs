@@ -5,9 +5,8 @@
 //! reads, and joins if the queue becomes short enough. Nothing here affects a grant.
 //!
 //! A process sheds only after one of its waits has timed out in a long queue, so a queue that serves
-//! everybody in time keeps its order. A wait in which few others have left the queue does not count:
-//! long holds have used it up, and not writes. The process goes on until it finds the queue empty, or
-//! has no more calls to shed.
+//! everybody in time keeps its order. It goes on until it finds the queue empty, or has no more
+//! calls to shed.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{ops::Range, time::Duration};
@@ -17,7 +16,10 @@ use super::{
     pacing::SHORT_QUEUE,
     progress::{Progress, hand_offs},
 };
-use crate::{Instant, Owner, entry::Waiter};
+use crate::{
+    Instant, Owner,
+    entry::{Entry, Waiter},
+};
 
 #[cfg(test)]
 mod tests;
@@ -36,22 +38,13 @@ const MEMORY: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shedding {
     progress: Progress,
-    /// Its own waiters in the stored queue.
-    joined: BTreeMap<Owner, Joined>,
+    /// Its own waiters in the stored queue, each from its join to the end of its wait.
+    joined: BTreeMap<Owner, Range<Instant>>,
     /// The longest of its waits that have timed out.
     longest_timeout: Duration,
-    active_since: Instant,
+    /// Its first timeout since it has last been served in good time.
+    failing_since: Option<Instant>,
     active_until: Instant,
-}
-
-/// A wait of this process.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Joined {
-    /// From its join to its end.
-    span: Range<Instant>,
-    /// How many waiters it has found, and the ticket of the last.
-    ahead: usize,
-    last_ticket: u64,
 }
 
 /// What a waiter that is about to join has to expect.
@@ -83,68 +76,59 @@ impl Shedding {
         now < self.active_until
     }
 
-    /// Takes in the `queue` that the store has returned, and the `commands` that are applied to it.
-    /// `queue_now` is on the clock of that queue.
+    /// Takes in the `entry` that the store has returned, and the `commands` that are applied to it.
+    /// `queue_now` is on the clock of that entry.
     pub(super) fn observe(
         &mut self,
-        queue: &[Waiter],
+        entry: &Entry,
         commands: &[Command],
         queue_now: Instant,
         conditions: &Conditions,
     ) {
-        let live = Vec::from_iter(queue.iter().filter(|it| it.alive_until > queue_now));
+        let live = Vec::from_iter(entry.queue.iter().filter(|it| it.alive_until > queue_now));
         let (now, was_active) = (conditions.now, self.is_active(conditions.now));
         if live.is_empty() || !was_active && live.len() < SHORT_QUEUE {
             return *self = Self::default();
         }
         if !was_active {
-            (self.longest_timeout, self.active_since) = (Duration::ZERO, now);
+            (self.longest_timeout, self.failing_since) = (Duration::ZERO, None);
+        }
+        let limit = |wait: &Range<Instant>| self.longest_timeout.min(wait.end - wait.start);
+        let mut served = (entry.members.iter()).filter_map(|it| self.joined.get(&it.owner));
+        if served.any(|wait| now - wait.start < limit(wait) * 3 / 4) {
+            self.failing_since = None;
         }
         let still_queued = (live.iter()).filter_map(|it| self.joined.remove_entry(&it.owner));
         self.joined = still_queued.collect();
         let has_stayed = !self.joined.is_empty();
-        (self.progress).observe(&live, has_stayed, self.longest_timeout, now);
+        let slowest = conditions.write_latency * SLOWEST_HAND_OFF;
+        (self.progress).observe(&live, has_stayed, self.longest_timeout, slowest, now);
         let mut pace = self.progress.pace();
-        let waited = self.track(&live, commands, conditions);
+        let waited = self.track(commands, now);
         if !is_much_shorter(waited, self.longest_timeout) {
             self.longest_timeout = self.longest_timeout.max(waited);
             self.active_until = now.after(MEMORY);
             // A stall ends many waits at once. If timeouts go on, much of what looks like progress
             // is waiters that give up.
-            if now - self.active_since > waited / 2 {
+            if now - *self.failing_since.get_or_insert(now) > waited / 2 {
                 pace *= 2;
             }
         }
-        (self.progress).set_pace(pace.min(conditions.write_latency * SLOWEST_HAND_OFF));
+        self.progress.set_pace(pace.min(slowest));
     }
 
-    /// Notes the joins among `commands`, and returns the longest wait that they end by a timeout in a
-    /// busy `queue`.
-    fn track(
-        &mut self,
-        queue: &[&Waiter],
-        commands: &[Command],
-        conditions: &Conditions,
-    ) -> Duration {
-        let (now, mut longest) = (conditions.now, Duration::ZERO);
+    /// Notes the joins among `commands`, and returns the longest wait that they end by a timeout.
+    fn track(&mut self, commands: &[Command], now: Instant) -> Duration {
+        let mut longest = Duration::ZERO;
         for command in commands {
             if let Command::Acquire(request) = command
                 && let Some(wait) = request.wait
             {
-                (self.joined.entry(request.owner.clone())).or_insert(Joined {
-                    span: now..wait.give_up,
-                    ahead: queue.len(),
-                    last_ticket: queue.last().map_or(0, |it| it.ticket),
-                });
+                (self.joined.entry(request.owner.clone())).or_insert(now..wait.give_up);
             } else if let Command::Release(owner, _) = command
-                && let Some(wait) = self.joined.remove(owner).filter(|it| it.span.end <= now)
+                && let Some(wait) = self.joined.remove(owner).filter(|it| it.end <= now)
             {
-                let stayed = queue.iter().filter(|it| it.ticket <= wait.last_ticket);
-                let gone = wait.ahead.saturating_sub(stayed.count()) as u32;
-                let waited = wait.span.end - wait.span.start;
-                if waited <= conditions.write_latency * SLOWEST_HAND_OFF * gone {
-                    longest = longest.max(waited);
-                }
+                longest = longest.max(wait.end - wait.start);
             }
         }
         longest

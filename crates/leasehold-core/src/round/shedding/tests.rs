@@ -193,8 +193,8 @@ fn only_shed_waits_like_the_one_that_timed_out_prolong_the_shedding() {
 }
 
 #[test]
-fn a_timeout_counts_only_if_a_waiter_has_left_for_every_ten_writes() {
-    for (others, is_shed) in [(10, true), (9, false)] {
+fn a_timeout_in_a_queue_that_has_stood_still_sheds_no_call() {
+    for (others, is_shed) in [(10, true), (0, false)] {
         let mut scene = Scene::new(Mode::Exclusive, 9 * SECOND);
         scene.give_up_behind(others, 1..2, SECOND, SECOND);
         assert_eq!(scene.sheds(&[scene.hurried(Mode::Exclusive)]), is_shed);

@@ -283,12 +283,12 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
 }
 
 /// Ten workers without a wait limit keep the queue long, and three clients call with pauses.
-#[tokio::test(start_paused = true)]
-async fn long_holds_in_a_healthy_queue_fail_few_calls_beyond_those_that_they_delay() {
+/// Returns the percentage of their calls that fail, if a `hold` follows each `pause`.
+async fn failures_beside_long_holds(wait: Duration, pause: Duration, hold: Duration) -> usize {
     let (mut workers, mut scene) = (Scene::new(10), Scene::new(0));
-    (workers.wait, scene.wait) = (99 * SECOND, 2600 * MILLI);
+    (workers.wait, scene.wait) = (99 * SECOND, wait);
     scene.clients = (90..93).map(|it| workers.sql.client(it)).collect();
-    let (span, mut callers) = (96 * SECOND, JoinSet::new());
+    let (span, mut callers) = (120 * SECOND, JoinSet::new());
     let end = Instant::now() + span;
     for client in 0..3 {
         let (scene, random) = (scene.clone(), Random::seeded(client as u64));
@@ -304,21 +304,27 @@ async fn long_holds_in_a_healthy_queue_fail_few_calls_beyond_those_that_they_del
     let slow = async {
         let lock = workers.sql.client(99).lock("x");
         while Instant::now() < end {
-            sleep(7500 * MILLI).await;
+            sleep(pause).await;
             let guard = lock.acquire().await.unwrap();
-            sleep(4500 * MILLI).await;
+            sleep(hold).await;
             guard.release().await.unwrap();
         }
     };
     tokio::join!(workers.closed_loop(span), slow);
     let calls = callers.join_all().await.concat();
     let failed = calls.iter().filter(|it| it.granted.is_none()).count();
-    // 23 % fail without any shedding, and 42 % if every timeout starts it.
-    assert!(
-        failed * 100 < calls.len() * 35,
-        "{failed} of {}",
-        calls.len()
-    );
+    failed * 100 / calls.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_holds_in_a_healthy_queue_fail_only_the_calls_that_they_delay() {
+    for (wait, pause, hold, without_shedding) in [(2600, 7500, 4500, 24), (2000, 4000, 1200, 23)] {
+        let failed = failures_beside_long_holds(wait * MILLI, pause * MILLI, hold * MILLI).await;
+        assert!(
+            failed <= without_shedding + 2,
+            "{failed} % beside {hold} ms"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
