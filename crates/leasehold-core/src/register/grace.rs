@@ -91,8 +91,10 @@ impl Grace {
                 ..*lease
             };
             // Those who share the lock under the token of an earlier epoch may still hold it.
+            let now = turn.now;
             let is_earlier = |it: &mut Member| {
-                it.token < lease.token && lease.mode.joins(it.mode) && it.owner != *owner
+                let is_other = it.owner != *owner && it.expires > now;
+                is_other && it.token < lease.token && lease.mode.joins(it.mode)
             };
             let mut restored = entry.clone();
             let earlier = Vec::from_iter(restored.members.extract_if(.., is_earlier));

@@ -128,6 +128,16 @@ fn permits_of_an_earlier_epoch_are_never_evicted() {
 }
 
 #[test]
+fn expired_permits_of_an_earlier_epoch_leave_room_for_a_reclaim() {
+    let mut row = Row::new(6, &[1, 2].map(|it| join(it, PERMIT)));
+    for member in &mut row.0.value.entry.members {
+        member.expires = member.granted;
+    }
+    assert!(row.keeps(3, lease(PERMIT, 50)));
+    assert_eq!(row.holders(), [owner(3)]);
+}
+
+#[test]
 fn a_lost_row_gets_its_counter_back_whatever_the_clocks_say() {
     let mut row = Row(Known::absent());
     assert!(row.keeps(1, lease(Mode::Exclusive, 3 * BASE)));

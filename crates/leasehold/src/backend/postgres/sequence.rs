@@ -15,10 +15,12 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use leasehold_core::{
     Instant,
+    register::GracePeriod,
     store::tokens::{Epoch, Margins, Number},
 };
 
@@ -166,8 +168,9 @@ impl Sequence {
         begin: &str,
     ) -> Result<(), Error> {
         let sql = |it: &str| format!("{begin}{}", self.sql(config, privileges, it).concat());
+        let sent = config.clock.now();
         let rows = self.query_with_timeline(connection, config, sql).await?;
-        Ok(self.observe_catch_up(&rows, config)?)
+        Ok(self.observe_catch_up(&rows, config, sent)?)
     }
 
     /// Advances a sequence that is still current. It writes no row, which could collide with a restore.
@@ -217,6 +220,7 @@ impl Sequence {
                 schema::recorded_check(config)
             )
         };
+        let sent = config.clock.now();
         let rows = match self.query_with_timeline(connection, config, sql).await {
             Err(error) if error.is_unsupported() => return Ok(None),
             rows => rows?,
@@ -225,7 +229,7 @@ impl Sequence {
             return Ok(None);
         };
         let prepared = schema::evaluate(connection, config, check)?;
-        self.observe_catch_up(caught_up, config)?;
+        self.observe_catch_up(caught_up, config, sent)?;
         Ok(prepared)
     }
 
@@ -245,7 +249,12 @@ impl Sequence {
         rows.inspect(|_| self.bounds.lacks_timeline.store(lacks_timeline, Relaxed))
     }
 
-    fn observe_catch_up(&mut self, rows: &[Row], config: &Config) -> Result<(), Failure> {
+    fn observe_catch_up(
+        &mut self,
+        rows: &[Row],
+        config: &Config,
+        sent: Instant,
+    ) -> Result<(), Failure> {
         let row = last(rows)?;
         if rows.iter().any(|it| it.text(0) == "jumped") {
             tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
@@ -254,7 +263,9 @@ impl Sequence {
         // A table without an epoch is new or emptied, and nobody expects it to have kept a lock.
         let is_new = rows.iter().any(|it| it.text(0) == "created");
         let age = row.number(6).ok().filter(|_| !is_new);
-        (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, config.clock.now());
+        let now = config.clock.now();
+        check_fresh(age, now - sent)?;
+        (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, now);
         let floor: i64 = row.number(2)?;
         // The server may have started from an old copy. A start in the future is a clock step.
         let started = row.number(5).ok().filter(|it: &i64| *it < floor);
@@ -401,4 +412,33 @@ impl Number for Sql {
 /// An expression on the epoch row; `NULL` if there is none.
 fn in_epoch(schema: &str, expression: &str) -> String {
     format!("(SELECT {expression} FROM {schema}.locks WHERE name = '{EPOCH}')")
+}
+
+/// Refuses a reply that `took` so long that the grace period of an epoch of this `age` may be over.
+/// Its holder would otherwise reclaim a lock that a rival has had meanwhile.
+fn check_fresh(age: Option<i64>, took: Duration) -> Result<(), Failure> {
+    let is_in_period = |age: u64| Duration::from_micros(age) < GracePeriod::LENGTH;
+    if took > GracePeriod::LENGTH && age.is_some_and(|it| is_in_period(it.unsigned_abs())) {
+        let message = "the server has failed over, and its reply came too late to tell when";
+        return Err(Failure::unavailable(message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_reply_begins_no_grace_period() {
+        let (minute, second) = (Duration::from_secs(60), Duration::from_secs(1));
+        assert!(check_fresh(Some(100_000), minute).is_err_and(|it| it.is_transient()));
+        for (age, took) in [
+            (Some(100_000), second),
+            (Some(3_000_000), minute),
+            (None, minute),
+        ] {
+            check_fresh(age, took).unwrap();
+        }
+    }
 }
