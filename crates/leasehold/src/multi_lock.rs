@@ -25,8 +25,8 @@ const MIN_PROBE: Duration = Duration::from_secs(1);
 
 /// Several locks at once: all or none, under one guard.
 ///
-/// Where the store can, they are taken in one atomic step. When one of them is held they are taken
-/// in sorted order, waiting in turn for each, so that callers who name the same locks in another
+/// Where the store can, they are taken in one atomic step. When one of them is held, a call with
+/// a wait takes them in sorted order, waiting in turn for each, so that callers who name the same locks in another
 /// order never wait for each other in a circle, and single lockers cannot starve them. A name given
 /// twice counts once.
 ///
@@ -129,14 +129,14 @@ impl MultiLock {
         shared.await_own_releases(&asks).await;
         let overdue = shared.overdue_releases(&asks);
         let mut taken = take_at_once(client, &asks).await;
-        if matches!(taken, Ok(None)) && shared.expedite(overdue, None).await {
+        if matches!(taken, Ok(Err(_))) && shared.expedite(overdue, None).await {
             taken = take_at_once(client, &asks).await;
         }
         match taken {
             Err(error) if error.kind() == ErrorKind::Unsupported => unless_busy(
                 take_in_turn(&WaitBudget::new(client, &asks, Duration::ZERO), &asks).await,
             ),
-            taken => unless_busy(taken).map(Option::flatten),
+            taken => unless_busy(taken).map(|it| it?.ok()),
         }
     }
 }
@@ -147,8 +147,9 @@ terms!(settings MultiLock);
 async fn take_all(client: &Client, asks: &[LockSpec], wait: Duration) -> Result<MultiGuard> {
     let budget = WaitBudget::new(client, asks, wait);
     match budget.bound(take_at_once(client, asks)).await {
-        Ok(Some(guard)) => return Ok(guard),
-        Ok(None) => {}
+        Ok(Ok(guard)) => return Ok(guard),
+        Ok(Err(busy)) if wait.is_zero() => return Box::pin(try_again(client, asks, busy)).await,
+        Ok(Err(_)) => {}
         Err(error) if error.kind() == ErrorKind::Unsupported => {}
         Err(error) if error.is_retryable() && !budget.left().is_zero() => {}
         Err(error) => return Err(error),
@@ -156,8 +157,31 @@ async fn take_all(client: &Client, asks: &[LockSpec], wait: Duration) -> Result<
     take_in_turn(&budget, asks).await
 }
 
-/// `None` if one is held; `Unsupported` if the store cannot acquire so many atomically.
-async fn take_at_once(client: &Client, asks: &[LockSpec]) -> Result<Option<MultiGuard>> {
+/// Tries the `busy` lock alone, for an error that names its holder. The other locks stay untouched,
+/// unless it has become free.
+async fn try_again(client: &Client, asks: &[LockSpec], busy: usize) -> Result<MultiGuard> {
+    let mut others = asks.to_vec();
+    let freed = take(client, &others.remove(busy), Duration::ZERO).await?;
+    let mut taken = MultiGuard::from(freed);
+    if others.is_empty() {
+        return Ok(taken);
+    }
+    let outcome = take_all(client, &others, Duration::ZERO).await;
+    let Err(error) = outcome.and_then(|rest| {
+        taken.guards.extend(rest.guards);
+        taken.guards[..=busy].rotate_left(1);
+        taken.check()
+    }) else {
+        return Ok(taken);
+    };
+    let _ = taken.release().await;
+    client.driver().check_usable()?;
+    Err(error)
+}
+
+/// The inner error is the index of a busy lock. `Unsupported` if the store cannot acquire so many
+/// atomically.
+async fn take_at_once(client: &Client, asks: &[LockSpec]) -> Result<Result<MultiGuard, usize>> {
     if !client.capabilities().multi_lock {
         return Err(Error::new(ErrorKind::Unsupported, "no atomic multi-lock"));
     }

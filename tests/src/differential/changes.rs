@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::backend::{Backend, FencingToken, Mode, Name, Renewal, Renewed};
+use leasehold::backend::{Backend, FencingToken, Mode, MultiAttempt, Name, Renewal, Renewed};
 
 use super::{Acquisition, NAMES, Pair};
 
@@ -22,7 +22,12 @@ impl Pair {
         self.note(format!("acquire_all {requests:?}"));
         let memory = self.memory.acquire_all(&requests).await.unwrap();
         let redis = self.redis.acquire_all(&requests).await.unwrap();
-        self.same(&memory.is_some(), &redis.is_some());
+        let busy = |it: &MultiAttempt| match it {
+            MultiAttempt::Busy(at) => Some(*at),
+            MultiAttempt::Granted(_) => None,
+        };
+        self.same(&busy(&memory), &busy(&redis));
+        let (memory, redis) = (memory.granted(), redis.granted());
         let grants = memory
             .into_iter()
             .flatten()

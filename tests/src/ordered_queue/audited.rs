@@ -8,13 +8,13 @@ use std::{
 
 use leasehold::{
     backend::{
-        Backend, Capabilities, Cursor, EVENT_BUFFER, Event, Events, Failure, Replies, ScanStep,
-        Status,
+        Backend, Capabilities, Cursor, EVENT_BUFFER, Event, Events, Failure, MultiAttempt, Replies,
+        ScanStep, Status,
     },
     clock::Clock,
 };
 use leasehold_core::{
-    Attempt, ClientId, FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
+    Attempt, ClientId, FencingToken, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
     acquisition::handed_over,
 };
 use leasehold_testkit::sim::{self, Stage};
@@ -134,13 +134,14 @@ impl<P: Protocol> Backend for Audited<P> {
         Ok(attempt)
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         let calls = Vec::from_iter(requests.iter().map(|it| (it, self.auditor.attempt(it))));
-        let grants = self.store.acquire_all(requests).await?;
-        for ((request, call), it) in calls.into_iter().zip(grants.iter().flatten()) {
+        let attempt = self.store.acquire_all(requests).await?;
+        let grants = attempt.clone().granted().unwrap_or_default();
+        for ((request, call), it) in calls.into_iter().zip(grants) {
             self.auditor.granted(request, call, it.token, it.first);
         }
-        Ok(grants)
+        Ok(attempt)
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {

@@ -35,6 +35,10 @@ pub use turn::{Crowd, Notice, NoticeKind, Turn};
 /// How many can wait for one name; more are told to ask again later.
 pub const QUEUE_LIMIT: usize = 100_000;
 
+/// An operation looks at no more than so many waiters at the head of the queue, besides its caller
+/// and the last waiter. A store may leave out the others, and then has no [`QUEUE_LIMIT`].
+pub const REACH: usize = settle::BUDGET + 3;
+
 /// One name in a store: plain data, to be loaded from rows and written back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs)] // a store writes both as rows

@@ -2,7 +2,7 @@
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Mode, Renewed, Request},
+    backend::{Attempt, Backend, Mode, MultiAttempt, Renewed, Request},
 };
 
 use super::{LONG, Lease, Peer, SOON, Store, peer::request, peer::waiting};
@@ -33,7 +33,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
             .acquire_all(&requests(&peer, &names))
             .await
             .unwrap(),
-        None
+        MultiAttempt::Busy(1)
     );
     assert!(peer.status("{several}/a").await.is_free());
     assert!(peer.status("{several}/c").await.is_free());
@@ -44,6 +44,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
         .acquire_all(&requests)
         .await
         .unwrap()
+        .granted()
         .expect("all are free");
     assert_eq!(grants.len(), names.len());
     for (request, grant) in requests.iter().zip(&grants) {
@@ -74,7 +75,10 @@ pub async fn taking_several_never_barges(store: &Store) {
     let (writer, _) = other.queue("{barged}/a").await;
     let mut both = requests(&peer, &["{barged}/a", "{barged}/b"]);
     both[0].mode = Mode::Read;
-    assert_eq!(peer.backend.acquire_all(&both).await.unwrap(), None);
+    assert_eq!(
+        peer.backend.acquire_all(&both).await.unwrap(),
+        MultiAttempt::Busy(0)
+    );
     assert_eq!(peer.waiters("{barged}/a").await, [writer.owner.as_str()]);
     assert!(peer.status("{barged}/b").await.is_free());
 }

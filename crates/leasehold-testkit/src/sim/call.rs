@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::backend::{
-    Attempt, Backend, Failure, Grant, Name, Owner, Released, Renewal, Renewed, Request,
+    Attempt, Backend, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Request,
     memory::Memory,
 };
 
@@ -48,8 +48,8 @@ impl AsyncCall<Result<Renewed, Failure>> for Detach {
     }
 }
 
-impl AsyncCall<Result<Option<Vec<Grant>>, Failure>> for AcquireAll {
-    async fn execute(&self, store: &Memory) -> Result<Option<Vec<Grant>>, Failure> {
+impl AsyncCall<Result<MultiAttempt, Failure>> for AcquireAll {
+    async fn execute(&self, store: &Memory) -> Result<MultiAttempt, Failure> {
         store.acquire_all(&self.0).await
     }
 }

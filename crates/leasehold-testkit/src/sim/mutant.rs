@@ -12,8 +12,8 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        FencingToken, Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request,
-        Ttl,
+        FencingToken, Grant, HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
+        Replies, Request, Ttl,
     },
     clock::Clock,
 };
@@ -177,7 +177,7 @@ impl<B: Backend> Backend for Mutated<B> {
         })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.wire.acquire_all(requests).await
     }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request,
+        HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request,
     },
     clock::Clock,
 };
@@ -157,7 +157,7 @@ impl<B: Backend> Backend for Noted<B> {
         self.way.detach(renewal).await
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         for request in requests {
             self.sends(&request.owner, request.into());
         }

@@ -12,7 +12,8 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request, memory::Memory,
+        HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request,
+        memory::Memory,
     },
     clock::Clock,
 };
@@ -198,7 +199,7 @@ impl Backend for Wire {
             .await?
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         let owners: Vec<&Owner> = requests.iter().map(|request| &request.owner).collect();
         self.carry(&owners, AcquireAll(requests.to_vec()), false)
             .await?

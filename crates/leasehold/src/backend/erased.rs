@@ -7,9 +7,9 @@ use leasehold_core::Instant;
 use tokio::runtime::Handle;
 
 use super::{
-    Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
-    HandOff, Holder, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
-    common::activity::InUse,
+    Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, HandOff,
+    Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
+    Status, common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -30,7 +30,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn acquire_all<'a>(
         &'a self,
         requests: &'a [Request],
-    ) -> Reply<'a, Result<Option<Vec<Grant>>, Failure>>;
+    ) -> Reply<'a, Result<MultiAttempt, Failure>>;
     fn downgrade<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>>;
     fn annotate<'a>(
         &'a self,
@@ -94,7 +94,7 @@ impl<B: Backend> ErasedBackend for B {
     fn acquire_all<'a>(
         &'a self,
         requests: &'a [Request],
-    ) -> Reply<'a, Result<Option<Vec<Grant>>, Failure>> {
+    ) -> Reply<'a, Result<MultiAttempt, Failure>> {
         tracked(self, move || Backend::acquire_all(self, requests))
     }
     fn downgrade<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>> {
@@ -216,7 +216,7 @@ impl Backend for AnyBackend {
     async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         self.0.detach(renewal).await
     }
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.0.acquire_all(requests).await
     }
     async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {

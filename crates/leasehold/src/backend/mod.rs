@@ -27,6 +27,7 @@ pub use self::{
     failure::{Failure, Sent},
     health::Finding,
     listing::{Cursor, ScanStep},
+    multi_attempt::MultiAttempt,
     replies::Replies,
 };
 pub(crate) use self::{
@@ -64,6 +65,7 @@ pub(crate) mod hedge;
 pub mod kubernetes;
 mod listing;
 pub mod memory;
+mod multi_attempt;
 #[cfg(feature = "mysql-store")]
 pub mod mysql;
 pub mod node;
@@ -158,7 +160,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// nothing. An exclusive lease that has been downgraded since is not ours.
     fn detach(&self, renewal: &Renewal) -> impl Future<Output = Result<Renewed, Failure>> + Send;
 
-    /// Takes all of these locks or none, without waiting; `None` when one is not available.
+    /// Takes all of these locks or none, without waiting.
     ///
     /// Requires [`Capabilities::multi_lock`]. Behaviour:
     /// - one atomic step in the store; `Unsupported` for more than that can take
@@ -166,7 +168,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn acquire_all(
         &self,
         requests: &[Request],
-    ) -> impl Future<Output = Result<Option<Vec<Grant>>, Failure>> + Send {
+    ) -> impl Future<Output = Result<MultiAttempt, Failure>> + Send {
         let _ = requests;
         ready(Err(Failure::unsupported(
             "this store cannot take several locks in one step",

@@ -10,8 +10,8 @@ use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, ErasedBackend, Event,
-    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, Name, Owner, Released, Renewal,
-    Renewed, Replies, Request, ScanStep, Status,
+    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, MultiAttempt, Name, Owner,
+    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, task::spawn_on};
 
@@ -123,10 +123,13 @@ impl Backend for TokenBase {
         self.below.detach(&self.lowered(renewal)).await
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
-        let grants = self.below.acquire_all(requests).await?;
-        let raise = |grants: Vec<Grant>| grants.into_iter().map(|grant| self.grant(grant));
-        Ok(grants.map(|grants| raise(grants).collect()))
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
+        Ok(match self.below.acquire_all(requests).await? {
+            MultiAttempt::Granted(grants) => {
+                MultiAttempt::Granted(grants.into_iter().map(|it| self.grant(it)).collect())
+            }
+            busy @ MultiAttempt::Busy(_) => busy,
+        })
     }
 
     async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {

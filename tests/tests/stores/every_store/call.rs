@@ -145,7 +145,7 @@ impl Item {
                 }
                 _ => Answer::NotHeld,
             },
-            TakeAll => match store.acquire_all(&requests).await? {
+            TakeAll => match store.acquire_all(&requests).await?.granted() {
                 Some(all) => Answer::Holds(all[1].token, all[1].first.get()),
                 None => Answer::NotHeld,
             },

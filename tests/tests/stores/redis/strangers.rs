@@ -138,7 +138,8 @@ async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
         };
         let (gone, kept) = (lease("gone"), lease("kept"));
         let requests = [gone.clone(), kept.clone()];
-        let grants = peer.redis.acquire_all(&requests).await.unwrap().unwrap();
+        let grants = peer.redis.acquire_all(&requests).await.unwrap();
+        let grants = grants.granted().unwrap();
         peer.release(&gone).await.unwrap();
         let keys = Keys::new(&Prefix::default(), &gone.name);
         let waiters = keys.waiters();

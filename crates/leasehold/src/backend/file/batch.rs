@@ -13,8 +13,11 @@ use leasehold_core::{
 use rusqlite::{Transaction, params};
 
 use super::{
-    super::{Attempt, ClientId, Failure, Grant, Owner, Request, Sent, common::wire::Notification},
+    super::{
+        Attempt, ClientId, Failure, MultiAttempt, Owner, Request, Sent, common::wire::Notification,
+    },
     failure,
+    loaded::{Caller, Loaded},
     session::Sessions,
     table,
 };
@@ -33,16 +36,8 @@ pub(super) struct Batch<'a> {
     sessions: Sessions<'a>,
     stored: u64,
     counter: Counter,
-    /// What was read, and what has become of it. Read once and written once, however many calls
-    /// are about it: a long queue is too much to read for each.
     entries: HashMap<String, Loaded>,
     notifications: Vec<Notification>,
-}
-
-#[derive(Debug)]
-struct Loaded {
-    before: Entry,
-    after: Entry,
 }
 
 impl<'a> Batch<'a> {
@@ -93,21 +88,30 @@ impl<'a> Batch<'a> {
         Ok(Arc::clone(&self.session))
     }
 
-    /// Runs `change` on the entry that the database calls `key`.
+    /// Runs `change` on the entry that the database calls `key`, for one that does not wait.
     pub(super) fn change<T>(
         &mut self,
         key: &str,
         change: impl FnOnce(&mut Entry, &mut Turn<'_>) -> T,
     ) -> Result<T, Failure> {
-        let Loaded { after, .. } = match self.entries.entry(key.into()) {
+        self.change_for(key, None, change)
+    }
+
+    /// The same for a `caller` that may be in the queue.
+    pub(super) fn change_for<T>(
+        &mut self,
+        key: &str,
+        caller: Option<Caller<'_>>,
+        change: impl FnOnce(&mut Entry, &mut Turn<'_>) -> T,
+    ) -> Result<T, Failure> {
+        let explain = |error| failure::sql(self.path, error);
+        let loaded = match self.entries.entry(key.into()) {
             hash_map::Entry::Occupied(known) => known.into_mut(),
             hash_map::Entry::Vacant(place) => {
-                let before = table::load(&self.transaction, key)
-                    .map_err(|error| failure::sql(self.path, error))?;
-                let after = before.clone();
-                place.insert(Loaded { before, after })
+                place.insert(Loaded::holders(&self.transaction, key).map_err(explain)?)
             }
         };
+        (loaded.prepare(&self.transaction, key, caller)).map_err(explain)?;
         let mut turn = Turn {
             now: self.clock.now(),
             wall_micros: self.clock.wall_micros(),
@@ -115,7 +119,7 @@ impl<'a> Batch<'a> {
             crowd: &mut self.sessions,
             notices: Vec::new(),
         };
-        let answer = change(after, &mut turn);
+        let answer = change(&mut loaded.after, &mut turn);
         let notifications = turn.notices.into_iter().map(|notice| Notification {
             key: key.into(),
             notice,
@@ -124,12 +128,25 @@ impl<'a> Batch<'a> {
         Ok(answer)
     }
 
+    pub(super) fn acquire(&mut self, key: &str, request: &Request) -> Result<Attempt, Failure> {
+        let session = Some(self.own_session()?);
+        let (owner, ticket) = (&request.owner, request.wait.and_then(|it| it.ticket));
+        let mut attempt = self.change_for(key, Some(Caller { owner, ticket }), |entry, turn| {
+            entry.acquire(request, session, turn)
+        })?;
+        if let Attempt::Queued(queued) = &mut attempt {
+            let unread = self.entries[key].unread_before(&self.transaction, key, queued.ticket);
+            queued.place += unread.map_err(|error| failure::sql(self.path, error))?;
+        }
+        Ok(attempt)
+    }
+
     /// Takes all or none: what was taken before one that is not available is given back before the
     /// transaction ends.
     pub(super) fn take_all(
         &mut self,
         keyed: &[(String, Request)],
-    ) -> Result<Option<Vec<Grant>>, Failure> {
+    ) -> Result<MultiAttempt, Failure> {
         let session = self.own_session()?;
         let mut grants = Vec::with_capacity(keyed.len());
         for (key, request) in keyed {
@@ -140,12 +157,12 @@ impl<'a> Batch<'a> {
             }
         }
         if grants.len() == keyed.len() {
-            return Ok(Some(grants));
+            return Ok(MultiAttempt::Granted(grants));
         }
         for (key, request) in &keyed[..grants.len()] {
             self.change(key, |entry, turn| entry.release(&request.owner, None, turn))?;
         }
-        Ok(None)
+        Ok(MultiAttempt::Busy(grants.len()))
     }
 
     /// Puts entries in order that dead processes have left and nobody asks for any more.
@@ -173,8 +190,8 @@ impl<'a> Batch<'a> {
     pub(super) fn commit(self) -> Result<Vec<Notification>, Failure> {
         let path = self.path;
         let explain = |error| failure::sql(path, error);
-        for (key, Loaded { before, after }) in &self.entries {
-            table::store(&self.transaction, key, before, after).map_err(explain)?;
+        for (key, loaded) in &self.entries {
+            loaded.store(&self.transaction, key).map_err(explain)?;
         }
         if self.counter.last() != self.stored {
             let token = i64::try_from(self.counter.last()).unwrap_or(i64::MAX);

@@ -30,8 +30,8 @@ use tokio::{
 };
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant, Name, Owner,
-    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, MultiAttempt, Name,
+    Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, process};
 
@@ -44,6 +44,7 @@ mod gate;
 mod health;
 mod inspect;
 mod integrity;
+mod loaded;
 mod log;
 mod notifier;
 mod pin;
@@ -304,9 +305,7 @@ impl Backend for File {
         let (key, request) = (self.key(&request.name), request.clone());
         let notifier = Arc::clone(&self.parts()?.notifier);
         self.call(1, Dropped::GivesUp, move |batch| {
-            let session = Some(batch.own_session()?);
-            let answer =
-                batch.change(&key, |entry, turn| entry.acquire(&request, session, turn))?;
+            let answer = batch.acquire(&key, &request)?;
             // Here, so that it comes before any notification of a grant.
             match (&answer, request.wait) {
                 (Attempt::Queued(queued), Some(wait)) => {
@@ -333,7 +332,13 @@ impl Backend for File {
         let notifier = Arc::clone(&self.parts()?.notifier);
         self.call(1, Dropped::GoesOn, move |batch| {
             notifier.unwatch(&owner);
-            batch.change(&key, |entry, turn| entry.release(&owner, min_hold, turn))
+            let caller = Some(loaded::Caller {
+                owner: &owner,
+                ticket: None,
+            });
+            batch.change_for(&key, caller, |entry, turn| {
+                entry.release(&owner, min_hold, turn)
+            })
         })
         .await
     }
@@ -346,7 +351,7 @@ impl Backend for File {
         .await
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         let keyed = requests
             .iter()
             .map(|request| (self.key(&request.name), request.clone()));

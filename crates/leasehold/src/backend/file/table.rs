@@ -1,6 +1,6 @@
 //! Rows to entries and back.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 
 use leasehold_core::{
     FencingToken, Instant, Mode, Owner, Ttl,
@@ -8,22 +8,72 @@ use leasehold_core::{
 };
 use rusqlite::{Connection, Result, Row, params, types::Type};
 
-/// Reads the entry of `name`.
+/// The query for the waiters of a name from a ticket on, followed by `$rest`.
+macro_rules! select_waiters {
+    ($rest:literal) => {
+        concat!(
+            "SELECT owner, mode, permits, permit_limit, ttl_ms, min_hold_ms, ticket, alive_until_ns,
+                    seq, session
+             FROM waiters WHERE name = ? AND ticket >= ? ",
+            $rest
+        )
+    };
+}
+
+/// Reads the whole entry of `name`.
 pub(super) fn load(connection: &Connection, name: &str) -> Result<Entry> {
+    Ok(Entry {
+        members: members(connection, name)?,
+        queue: waiters(connection, name, 0, usize::MAX)?,
+    })
+}
+
+pub(super) fn members(connection: &Connection, name: &str) -> Result<Vec<Member>> {
     let mut holders = connection.prepare_cached(
         "SELECT owner, mode, permits, permit_limit, fencing_token, granted_ns, expires_ns,
                 hold_until_ns, kept, session, note
          FROM holders WHERE name = ? ORDER BY granted_ns, owner",
     )?;
-    let mut waiters = connection.prepare_cached(
-        "SELECT owner, mode, permits, permit_limit, ttl_ms, min_hold_ms, ticket, alive_until_ns,
-                seq, session
-         FROM waiters WHERE name = ? ORDER BY ticket, owner",
-    )?;
-    Ok(Entry {
-        members: holders.query_map([name], member)?.collect::<Result<_>>()?,
-        queue: waiters.query_map([name], waiter)?.collect::<Result<_>>()?,
-    })
+    holders.query_map([name], member)?.collect()
+}
+
+/// The first `limit` waiters with a ticket of at least `from`.
+pub(super) fn waiters(
+    connection: &Connection,
+    name: &str,
+    from: u64,
+    limit: usize,
+) -> Result<Vec<Waiter>> {
+    let mut waiters = connection.prepare_cached(select_waiters!("ORDER BY ticket, owner"))?;
+    let rows = waiters.query_map(params![name, number(from)], waiter)?;
+    rows.take(limit).collect()
+}
+
+/// The waiter `owner` and the last waiter, if their tickets are at least `from`.
+pub(super) fn own_and_last(
+    connection: &Connection,
+    name: &str,
+    from: u64,
+    owner: &Owner,
+) -> Result<Vec<Waiter>> {
+    let mut own = connection.prepare_cached(select_waiters!("AND owner = ? LIMIT 1"))?;
+    let mut last = connection.prepare_cached(select_waiters!("ORDER BY ticket DESC LIMIT 1"))?;
+    let own = own.query_map(params![name, number(from), owner.as_str()], waiter)?;
+    let last = last.query_map(params![name, number(from)], waiter)?;
+    own.chain(last).collect()
+}
+
+pub(super) fn count_waiters(
+    connection: &Connection,
+    name: &str,
+    tickets: Range<u64>,
+) -> Result<u32> {
+    let (from, to) = (number(tickets.start), number(tickets.end));
+    connection
+        .prepare_cached(
+            "SELECT count(*) FROM waiters WHERE name = ? AND ticket >= ? AND ticket < ?",
+        )?
+        .query_row(params![name, from, to], |row| row.get(0))
 }
 
 /// Writes what is different in `after`.

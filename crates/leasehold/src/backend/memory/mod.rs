@@ -30,7 +30,7 @@ use std::{
 };
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Grant, Name, Owner,
+    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, MultiAttempt, Name, Owner,
     Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::clock::Clock;
@@ -153,7 +153,7 @@ impl Backend for Memory {
             .run(&renewal.name, |entry, turn| entry.detach(renewal, turn))
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.lock().take_all(requests)
     }
 

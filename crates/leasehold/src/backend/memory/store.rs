@@ -13,7 +13,8 @@ use leasehold_core::{
 
 use crate::{
     backend::{
-        Attempt, ClientId, Cursor, Event, Events, Failure, Grant, Name, Request, ScanStep, Status,
+        Attempt, ClientId, Cursor, Event, Events, Failure, MultiAttempt, Name, Request, ScanStep,
+        Status,
         common::listeners::{Listeners, event},
     },
     clock::Clock,
@@ -90,7 +91,7 @@ impl Store {
 
     /// Takes all or none: what was taken before one that is not available is given back before
     /// anybody else can look.
-    pub(super) fn take_all(&mut self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    pub(super) fn take_all(&mut self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.reach()?;
         let mut grants = Vec::new();
         for request in requests {
@@ -102,14 +103,14 @@ impl Store {
             }
         }
         if grants.len() == requests.len() {
-            return Ok(Some(grants));
+            return Ok(MultiAttempt::Granted(grants));
         }
         for request in &requests[..grants.len()] {
             self.operate(&request.name, |entry, turn| {
                 entry.release(&request.owner, None, turn)
             });
         }
-        Ok(None)
+        Ok(MultiAttempt::Busy(grants.len()))
     }
 
     pub(super) fn inspect(&mut self, name: &Name) -> Result<Status, Failure> {

@@ -18,7 +18,7 @@ use super::{
     wire::EntryValue,
 };
 use crate::{
-    backend::{Failure, Sent, hedge::Context, register::catch_panic},
+    backend::{Failure, MultiAttempt, Sent, hedge::Context, register::catch_panic},
     task::spawn_on,
 };
 
@@ -40,7 +40,7 @@ pub async fn acquire<S: QueueStore>(
 pub async fn acquire_all<S: QueueStore>(
     ordered: &Arc<OrderedQueue<S>>,
     requests: &[Request],
-) -> Result<Option<Vec<Grant>>, Failure> {
+) -> Result<MultiAttempt, Failure> {
     requests.iter().try_for_each(check::<S>)?;
     let (sent, requests) = (ordered.clock.now(), requests.to_vec());
     let borrow = |it: &Request| ordered.call(&it.name, &it.owner, Message::Lend);
@@ -52,7 +52,7 @@ pub async fn acquire_all<S: QueueStore>(
         }
         let taken = catch_panic(take(&mut tasks, &requests, sent)).await;
         tasks.into_iter().for_each(Task::spawn);
-        Ok(taken??.ok())
+        Ok(taken??.map_or_else(|(at, _)| MultiAttempt::Busy(at), MultiAttempt::Granted))
     });
     transaction.await.map_err(|_| super::runtime_ended())?
 }
@@ -106,7 +106,7 @@ impl<S: QueueStore> Task<S> {
         Ok(
             match take(slice::from_mut(self), slice::from_ref(request), sent).await? {
                 Ok(grants) => Attempt::Granted(grants[0]),
-                Err(refusal) => refusal,
+                Err((_, refusal)) => refusal,
             },
         )
     }
@@ -319,12 +319,12 @@ impl<S: QueueStore> Task<S> {
     }
 }
 
-/// Takes all or none, without waiting. The inner error is the answer for the first that is taken.
+/// Takes all or none, without waiting. The inner error is the first that is taken, with its answer.
 async fn take<S: QueueStore>(
     tasks: &mut [Task<S>],
     requests: &[Request],
     sent: Instant,
-) -> Result<Result<Vec<Grant>, Attempt>, Failure> {
+) -> Result<Result<Vec<Grant>, (usize, Attempt)>, Failure> {
     let mut seen: Option<Vec<Queue>> = None;
     for _ in 0..ROUNDS {
         let on = seen.as_deref().map_or(On::Free, On::Since);
@@ -332,12 +332,14 @@ async fn take<S: QueueStore>(
             None => continue,
             Some(Entered::Orphaned) => return Err(orphaned()),
             Some(Entered::Out(queues)) => {
-                let mut all = queues.iter().zip(requests);
-                if all.clone().any(|(queue, it)| queue.is_kept_by(&it.owner)) {
-                    return Ok(Err(Attempt::Ended));
-                }
-                if let Some((queue, it)) = all.find(|(queue, it)| !queue.is_free(it.mode)) {
-                    return Ok(Err(refusal(queue.behind(queue.entries.len(), it.mode))));
+                for (at, (queue, it)) in queues.iter().zip(requests).enumerate() {
+                    if queue.is_kept_by(&it.owner) {
+                        return Ok(Err((at, Attempt::Ended)));
+                    }
+                    if !queue.is_free(it.mode) {
+                        let behind = queue.behind(queue.entries.len(), it.mode);
+                        return Ok(Err((at, refusal(behind))));
+                    }
                 }
                 seen = Some(queues);
                 continue;
@@ -351,7 +353,7 @@ async fn take<S: QueueStore>(
                 // Somebody came in between.
                 Position::Waits(behind) => {
                     withdraw(tasks).await?;
-                    return Ok(Err(refusal(behind)));
+                    return Ok(Err((at, refusal(behind))));
                 }
                 Position::Gone => return Err(deleted()),
             }

@@ -20,7 +20,7 @@ macro_rules! __delegate_to_queue {
         async fn acquire_all(
             &self,
             requests: &[backend::Request],
-        ) -> Result<Option<Vec<backend::Grant>>, Failure> {
+        ) -> Result<backend::MultiAttempt, Failure> {
             self.ordered.check_names(self.activities(), requests);
             ordered_queue::acquire_all(&self.ordered, requests).await
         }

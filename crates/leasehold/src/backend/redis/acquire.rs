@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use leasehold_core::{Attempt, FencingToken, Grant, Owner, Renewal, Request};
+use leasehold_core::{Attempt, FencingToken, Owner, Renewal, Request};
 
 use super::{
     Redis,
@@ -14,7 +14,7 @@ use super::{
     wire,
 };
 use crate::{
-    backend::{Failure, hedge},
+    backend::{Failure, MultiAttempt, hedge},
     task::spawn,
 };
 
@@ -78,17 +78,14 @@ impl Redis {
     }
 
     /// All of `requests` or none.
-    pub(super) async fn take_all(
-        &self,
-        requests: &[Request],
-    ) -> Result<Option<Vec<Grant>>, Failure> {
+    pub(super) async fn take_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         check(requests)?;
         for request in requests {
             self.config.check_name(&request.name);
         }
         let keys: Vec<_> = requests.iter().map(|it| self.keys(&it.name)).collect();
         let Some(first) = keys.first() else {
-            return Ok(Some(Vec::new()));
+            return Ok(MultiAttempt::Granted(Vec::new()));
         };
         if self.servers.are_apart() && keys.iter().any(|it| it.slot() != first.slot()) {
             let message = "an atomic multi-lock needs all names in one cluster slot";
@@ -101,12 +98,13 @@ impl Redis {
         let call = requests.iter().fold(call, with_demand);
         let giver = self.giver(&requests[0].name).await?;
         self.listen(&requests[0].owner);
-        let tokens = reply::tokens(&self.servers.run(&call).await?, requests.len())?;
-        if tokens.is_some() {
-            self.spread(giver, &requests[0].name).await?;
-        }
-        let grants = |tokens: Vec<_>| tokens.into_iter().zip(requests);
-        Ok(tokens.map(|tokens| grants(tokens).map(|(token, it)| grant(token, it)).collect()))
+        let tokens = match reply::tokens(&self.servers.run(&call).await?, requests.len())? {
+            Ok(tokens) => tokens.into_iter().zip(requests),
+            Err(busy) => return Ok(MultiAttempt::Busy(busy)),
+        };
+        self.spread(giver, &requests[0].name).await?;
+        let grants = tokens.map(|(token, it)| grant(token, it));
+        Ok(MultiAttempt::Granted(grants.collect()))
     }
 
     /// Sees to it that the client of `owner` hears of hand-offs by the server that has the lock,

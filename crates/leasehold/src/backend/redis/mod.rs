@@ -29,9 +29,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{
-    Attempt, ClientId, Grant, Name, Owner, Released, Renewal, Renewed, Request, Status,
-};
+use leasehold_core::{Attempt, ClientId, Name, Owner, Released, Renewal, Renewed, Request, Status};
 
 use self::{batcher::Batcher, contended::Contended, push::Router, servers::Servers};
 pub use self::{
@@ -42,7 +40,10 @@ pub use self::{
     replication::Replicas,
     script::{Script, scripts},
 };
-use super::{Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, Replies, ScanStep};
+use super::{
+    Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, MultiAttempt, Replies,
+    ScanStep,
+};
 use crate::clock::Clock;
 
 mod acquire;
@@ -174,7 +175,7 @@ impl Backend for Redis {
         renewed
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.take_all(requests).await
     }
 

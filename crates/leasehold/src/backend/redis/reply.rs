@@ -128,15 +128,19 @@ fn held(parts: &[Value]) -> Option<(Attempt, Option<u64>)> {
     Some((attempt, Some(now)))
 }
 
-/// What acquire_all.lua answered to `count` requests.
-pub(super) fn tokens(reply: &Value, count: usize) -> Result<Option<Vec<FencingToken>>, Failure> {
-    if number(reply) == Some(0) {
-        return Ok(None);
+/// What acquire_all.lua answered to `count` requests: their tokens, or the index of a busy one.
+pub(super) fn tokens(
+    reply: &Value,
+    count: usize,
+) -> Result<Result<Vec<FencingToken>, usize>, Failure> {
+    let busy = number(reply).and_then(|it| usize::try_from(it).ok()?.checked_sub(1));
+    if let Some(busy) = busy.filter(|&it| it < count) {
+        return Ok(Err(busy));
     }
     let tokens = array(reply).filter(|tokens| tokens.len() == count);
     let read = |token| string(token).and_then(wire::read_token);
     let tokens = tokens.and_then(|tokens| tokens.iter().map(read).collect());
-    tokens.map(Some).ok_or_else(|| odd("acquire_all", reply))
+    tokens.map(Ok).ok_or_else(|| odd("acquire_all", reply))
 }
 
 /// What release.lua answered, and why waiters that fit were left.

@@ -31,16 +31,15 @@ use std::{
 };
 
 use leasehold_core::{
-    Attempt, ClientId, Grant, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status,
-    quorum::Size,
+    Attempt, ClientId, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status, quorum::Size,
 };
 use tokio_util::sync::DropGuard;
 
 pub use self::config::{Config, Settings};
 use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, state::lock, streaks::Streaks};
 use super::{
-    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, HandOff, Replies,
-    ScanStep,
+    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, HandOff,
+    MultiAttempt, Replies, ScanStep,
     node::{Node, Unmarked},
 };
 use crate::clock::Clock;
@@ -218,7 +217,7 @@ impl Backend for Redlock {
         renew::one(&self.nodes, renewal).await
     }
 
-    async fn acquire_all(&self, _requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, _requests: &[Request]) -> Result<MultiAttempt, Failure> {
         Err(Failure::lacks_capability(
             "redlock: does not support atomic multi-locks",
         ))

@@ -26,8 +26,8 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        Grant, HandOff, Holder, Name, Owner, Released, Renewal, Renewed, Replies, Reply, Request,
-        ScanStep, Status,
+        HandOff, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Reply,
+        Request, ScanStep, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -386,7 +386,7 @@ impl<R: Register> Backend for RegisterStore<R> {
         self.change(renewal, Command::Detach(renewal.clone())).await
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         if !self.shared.register.writes_several() {
             return Err(Failure::unsupported(
                 "this store cannot acquire several locks atomically",

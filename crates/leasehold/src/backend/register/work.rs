@@ -18,7 +18,7 @@ use super::{
     unwind::catch_panic,
 };
 use crate::{
-    backend::{Failure, Grant, Name, Request, hedge::Context},
+    backend::{Failure, MultiAttempt, Name, Request, hedge::Context},
     task::spawn_on,
 };
 
@@ -38,7 +38,7 @@ impl<R: Register> Shared<R> {
     pub(super) fn submit_all(
         self: &Arc<Self>,
         requests: Vec<Request>,
-    ) -> oneshot::Receiver<Result<Option<Vec<Grant>>, Failure>> {
+    ) -> oneshot::Receiver<Result<MultiAttempt, Failure>> {
         let mut calls = Vec::new();
         let mut pauses = Vec::new();
         for request in &requests {
@@ -190,10 +190,7 @@ impl<R: Register> Shared<R> {
     }
 
     /// Takes all of these locks or none; the calls for their names wait meanwhile.
-    async fn take_all(
-        self: &Arc<Self>,
-        requests: &[Request],
-    ) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn take_all(self: &Arc<Self>, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         let commands = Vec::from_iter(requests.iter().cloned().map(Command::Acquire));
         let mut retries = Retries::new(&commands);
         retries.start(self.clock.now());
@@ -213,19 +210,20 @@ impl<R: Register> Shared<R> {
                 self.encode(&request.name, draft, Some(conditions.now))
             };
             let drafts = Vec::from_iter(requests.iter().zip(&commands).zip(known).map(draft));
-            let Some(grants) = drafts.iter().map(Encoded::grant).collect() else {
+            let grants = Vec::from_iter(drafts.iter().map_while(Encoded::grant));
+            if grants.len() < drafts.len() {
                 for request in requests.iter().filter(|_| opens) {
                     let release = Command::Release(request.owner.clone(), None);
                     drop(self.submit(&request.name, release));
                 }
-                return Ok(None);
-            };
+                return Ok(MultiAttempt::Busy(grants.len()));
+            }
             if !mem::replace(&mut opens, true) && drafts.iter().any(|it| it.next.seen.is_none()) {
                 continue;
             }
             if self.write(&drafts, None, true).await?.0 != Written::Changed {
                 drafts.iter().for_each(|it| self.announce(it));
-                return Ok(Some(grants));
+                return Ok(MultiAttempt::Granted(grants));
             }
             let until = retries.pause(&self.conditions(), || self.random.bits());
             self.clock.sleep_until(until.map_err(contended)?).await;

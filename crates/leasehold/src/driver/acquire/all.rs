@@ -6,18 +6,18 @@ use leasehold_core::{Grant, Instant, Request, lifecycle::Event, validity};
 
 use super::spec::LockSpec;
 use crate::{
-    backend::{Failure, Sent},
+    backend::{Failure, MultiAttempt, Sent},
     driver::{Driver, admission::Sample, caller::Caller, release, telemetry::Telemetry},
     error::{Error, ErrorKind, Result},
 };
 
-/// Takes all of `specs` now, or returns `None` if one is busy.
+/// Takes all of `specs` now, or returns the index of one that is busy.
 ///
 /// Dropping the future undoes grants that may have been made, in the background.
 pub(crate) async fn try_all(
     driver: &Arc<Driver>,
     specs: &[LockSpec],
-) -> Result<Option<Vec<Caller>>> {
+) -> Result<Result<Vec<Caller>, usize>> {
     let (shared, begun) = (&driver.shared, driver.shared.clock.now());
     let ask = || {
         let send = || attempt(driver, specs);
@@ -29,12 +29,13 @@ pub(crate) async fn try_all(
     {
         let first = callers;
         (callers, sent, answer) = Box::pin(ask()).await?;
-        if let Ok(None) = answer {
+        if let Ok(MultiAttempt::Busy(_)) = answer {
             first.iter().for_each(release::withdraw_again);
         }
     }
-    let Some(grants) = answer.map_err(|it| shared.error(it).of_acquire())? else {
-        return Ok(None);
+    let grants = match answer.map_err(|it| shared.error(it).of_acquire())? {
+        MultiAttempt::Granted(grants) => grants,
+        MultiAttempt::Busy(at) => return Ok(Err(at.min(specs.len() - 1))),
     };
     if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {
         let reason = "granted too late: too little of the TTL was left";
@@ -45,11 +46,11 @@ pub(crate) async fn try_all(
     for (caller, grant) in callers.iter().zip(grants) {
         caller.hold(grant, sent)?;
     }
-    Ok(Some(callers))
+    Ok(Ok(callers))
 }
 
 /// The owners of one request, when it was sent, and its answer.
-type Attempted = (Vec<Caller>, Instant, Result<Option<Vec<Grant>>, Failure>);
+type Attempted = (Vec<Caller>, Instant, Result<MultiAttempt, Failure>);
 
 async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> {
     driver.check_usable()?;
@@ -80,7 +81,7 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
         driver.attempt_ended(Some(permit), &spec.name, &sample, answer.is_ok());
     }
     let nothing_left = match &answer {
-        Ok(granted) => granted.is_none(),
+        Ok(attempt) => matches!(attempt, MultiAttempt::Busy(_)),
         Err(failure) => failure.sent() == Sent::No,
     };
     if nothing_left {

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use super::client;
-use crate::{ErrorKind, LockRequest, Mode, backend::memory::Memory};
+use super::{client, shaky::Shaky};
+use crate::{Client, ErrorKind, LockRequest, Mode, backend::memory::Memory};
 
 #[test]
 fn settings_that_would_be_ignored_are_refused() {
@@ -34,4 +34,49 @@ async fn a_multi_lock_waits_through_an_outage() {
         memory.unavailable(false);
     });
     assert_eq!(guard.expect("the store is back").guards().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_try_of_a_multi_lock_names_the_busy_lock_and_takes_no_other() {
+    let memory = Memory::new();
+    let _busy = client(&memory).lock("c").acquire().await.unwrap();
+    let store = Shaky::new(&memory);
+    let locks = Client::new(store.clone())
+        .unwrap()
+        .lock_all(["a", "b", "c", "d"]);
+    let error = locks.with_wait(Duration::ZERO).acquire().await.unwrap_err();
+    assert!(
+        error.kind().is_busy() && error.holder().is_some(),
+        "{error}"
+    );
+    assert_eq!(error.lock_name(), Some("c"));
+    assert_eq!(store.released(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_of_a_multi_lock_goes_on_if_the_busy_lock_becomes_free() {
+    const COST: Duration = Duration::from_millis(100);
+    for is_last_busy in [false, true] {
+        let (memory, names) = (Memory::new(), ["a", "b", "c"]);
+        let (rival, store) = (client(&memory), Shaky::new(&memory));
+        let busy = rival.lock("b").acquire().await.unwrap();
+        let last = rival.lock(if is_last_busy { "c" } else { "d" });
+        let _last = last.acquire().await.unwrap();
+        store.slow_down(COST);
+        let locks = Client::new(store)
+            .unwrap()
+            .lock_all(names)
+            .with_wait(Duration::ZERO);
+        let (taken, ()) = tokio::join!(locks.acquire(), async {
+            tokio::time::sleep(COST * 7 / 2).await;
+            busy.release().await.unwrap();
+        });
+        if is_last_busy {
+            assert_eq!(taken.unwrap_err().lock_name(), Some("c"));
+            assert!(rival.inspect("b").await.unwrap().is_free());
+        } else {
+            let taken = taken.unwrap();
+            assert!(taken.guards().iter().map(|it| it.name().as_str()).eq(names));
+        }
+    }
 }

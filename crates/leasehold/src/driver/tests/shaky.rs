@@ -10,14 +10,14 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Grant, Instant};
+use leasehold_core::Instant;
 use tokio::sync::mpsc;
 
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, Event, Events,
-        Failure, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Sent, Status,
-        common::warnings::Acknowledged, memory::Memory,
+        Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
+        Sent, Status, common::warnings::Acknowledged, memory::Memory,
     },
     clock::Clock,
     error::ErrorKind,
@@ -261,7 +261,7 @@ impl Backend for Shaky {
             .await?
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
         self.queue_for(requests.len()).await;
         Backend::acquire_all(&self.memory, requests).await
     }

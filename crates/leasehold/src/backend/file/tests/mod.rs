@@ -15,6 +15,7 @@ use super::{
 };
 use crate::random::Random;
 
+mod long_queue;
 mod open;
 mod several;
 mod trouble;

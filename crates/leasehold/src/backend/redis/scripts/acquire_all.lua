@@ -10,7 +10,7 @@
 -- ARGV[6i]    hold     minimum hold in ms; 0 for none
 --
 -- Returns  {token, ...}  all granted, for a full ttl: the fencing token of each
---          0             one of them is held, or somebody waits for it: none was taken
+--          i             the lock i is held, or somebody waits for it: none was taken
 --
 -- Why a script: all must be found free, and taken, in one step. All are judged before the first is
 -- written, and a fencing token that is not used does no harm: there is nothing to undo.
@@ -49,7 +49,7 @@ for i = 1, #KEYS / 5 do
   if not want then
     -- A server that takes no writes, or a replica, proves nothing.
     write_nothing()
-    return 0
+    return i
   end
   wants[i] = want
 end
