@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Failure, Mode, Released, Renewal, Renewed, Request};
+use leasehold::backend::{
+    Attempt, Backend, Failure, Mode, Released, Renewal, Renewed, Request, Ttl,
+    redis::{Keys, Prefix},
+};
 use leasehold_testkit::servers::RedisServer;
 
 use super::peer::{Peer, renewal, until};
@@ -110,7 +113,8 @@ async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
     let requests: Vec<Request> = (0..LEASES).map(request).collect();
     let mut renewals = Vec::new();
     for some in requests.chunks(250) {
-        let grants = peer.redis.acquire_all(some).await.unwrap().unwrap();
+        let grants = peer.redis.acquire_all(some).await.unwrap();
+        let grants = grants.granted().unwrap();
         renewals.extend(some.iter().cloned().zip(grants).map(|it| renewal(&it)));
     }
     let calls = renewal_cost(&peer, &renewals, || calls(&server)).await;
@@ -131,4 +135,41 @@ async fn a_crowd_under_a_minimum_hold_is_renewed_in_one_search_per_command() {
     }
     let searches = renewal_cost(&peer, &renewals, || calls_of(&server, &["zrange"])).await;
     assert!(searches <= 3, "{searches} searches");
+}
+
+#[tokio::test]
+async fn a_semaphore_does_not_read_its_holders_once_they_have_one_permit_each() {
+    let (server, peer) = Peer::start().await;
+    let permits = |weight| Mode::permits(10, weight).unwrap();
+    let (heavy, _) = peer.take_as("a", permits(2)).await;
+    let mut last = peer.take_as("a", permits(1)).await;
+    peer.release(&heavy).await.unwrap();
+    peer.take_as("a", permits(1)).await;
+    let before = calls_of(&server, &["zrange"]);
+    for _ in 0..8 {
+        last.0.ttl = Ttl::new(last.0.ttl.get() * 3 / 2).unwrap();
+        peer.assert_renews(&last).await;
+        let (brief, _) = peer.take_as("a", permits(1)).await;
+        assert_eq!(peer.release(&brief).await.unwrap(), Released::Released);
+        last = peer.take_as("a", permits(1)).await;
+    }
+    assert_eq!(calls_of(&server, &["zrange"]), before);
+}
+
+/// It writes as the previous release does.
+#[tokio::test]
+async fn the_permits_of_a_client_that_knows_no_mark_are_counted() {
+    let (server, peer) = Peer::start().await;
+    let permit = Mode::permits(5, 1).unwrap();
+    let first = peer.take_as("a", permit).await;
+    let keys = Keys::new(&Prefix::default(), &first.0.name);
+    let (member, end) = (format!("{}3", peer.owner().as_str()), "9000000000000");
+    server.cli(&["ZADD", keys.held(), end, &member]);
+    server.cli(&["PEXPIREAT", keys.lock(), end]);
+    server.cli(&["PEXPIREAT", keys.held(), end]);
+    peer.assert_renews(&first).await;
+    peer.take_as("a", permit).await;
+    let mut sixth = peer.request("a");
+    sixth.mode = permit;
+    assert!(matches!(peer.ask(&sixth).await, Attempt::Busy(_)));
 }

@@ -52,7 +52,8 @@ impl Script {
     fn new(name: &'static str, kind: Kind, text: &str) -> Self {
         let text = text
             .replace("-- include common.lua\n", COMMON)
-            .replace("-- include lease.lua\n", LEASE);
+            .replace("-- include lease.lua\n", LEASE)
+            .replace("-- include plain.lua\n", PLAIN);
         let sha = redis::Script::new(&text).get_hash().to_owned();
         Self {
             name,
@@ -92,6 +93,7 @@ pub fn scripts() -> [&'static Script; 20] {
 
 const COMMON: &str = include_str!("scripts/common.lua");
 const LEASE: &str = include_str!("scripts/lease.lua");
+const PLAIN: &str = include_str!("scripts/plain.lua");
 
 macro_rules! script {
     ($constant:ident, $name:literal, $kind:ident) => {

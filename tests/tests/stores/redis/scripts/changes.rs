@@ -36,7 +36,7 @@ pub(super) const CASES: &[Case] = &[
             "HSET WAITERS C x|0|1|60000|0|9000000000000|4|9000000000000|chan",
         ],
         "acquire_all A s 0 1 60000 0 A x 0 1 60000 0",
-        "0",
+        "1",
         &[
             ("ZCARD HELD", "1"),
             ("EXISTS OTHER", "0"),

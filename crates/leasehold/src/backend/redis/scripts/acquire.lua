@@ -61,7 +61,7 @@ local function already(state)
     if want.mode ~= 's' or want.limit ~= state.limit or want.weight ~= weight then
       return conflict(state.limit)
     end
-    lengthen(member, until_ms)
+    lengthen(state, member, until_ms)
     return state.token
   end
   if find_member('~kept;' .. owner, likely, state) then return { 'ended' } end

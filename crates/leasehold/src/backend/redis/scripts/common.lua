@@ -47,34 +47,26 @@ local function split_member(member)
   return owner, tonumber(weight), tonumber(granted)
 end
 
+-- include plain.lua
+
 -- The member of `owner`, found at once when it has this weight and no minimum hold; otherwise
 -- among all, if those are known already or `search` says so.
 local function find_member(owner, weight, state, search)
-  local likely = owner .. int(weight)
+  local likely = owner .. int(state.plain and 1 or weight)
   if call('ZSCORE', held, likely) then return likely end
+  if state.plain then return nil end
   for _, member in ipairs(state.members or search and call('ZRANGE', held, 0, -1) or {}) do
     if split_member(member) == owner then return member end
   end
 end
 
--- The lock and its shared holders live as long as the longest of them; none left, nothing left.
-local function follow_holders()
-  local last = call('ZREVRANGE', held, 0, 0, 'WITHSCORES')
-  if last[1] then
-    call('PEXPIREAT', lock, last[2])
-    call('PEXPIREAT', held, last[2])
-  else
-    call('DEL', lock, held)
-  end
-end
-
 -- Lengthens the lease of a shared holder, and never shortens it. Removed and added again, because a
 -- full server refuses the addition alone.
-local function lengthen(member, until_ms)
+local function lengthen(state, member, until_ms)
   if tonumber(call('ZSCORE', held, member)) >= until_ms then return end
   call('ZREM', held, member)
   call('ZADD', held, int(until_ms), member)
-  follow_holders()
+  follow_holders(lock, held, state.plain)
 end
 
 -- What the name is now: kind free, exclusive, shared, kept, foreign or wrong.
@@ -95,12 +87,14 @@ local function look()
       call('DEL', lock, held)
       return { kind = 'free', value = '' }
     end
-    if state.limit > 0 then
+    state.plain = state.limit > 0
+    if state.plain and not is_plain(lock, held) then
       state.used = 0
       state.members = call('ZRANGE', held, 0, -1)
       for _, member in ipairs(state.members) do
-        local _, weight = split_member(member)
+        local _, weight, granted = split_member(member)
         state.used = state.used + (weight or 1)
+        state.plain = state.plain and weight == 1 and not granted
       end
     end
     return state
@@ -144,12 +138,14 @@ local function seat(state, owner, want, token)
     local value = '~shared:' .. int(want.limit) .. ';' .. token
     call('DEL', held)
     call('SET', lock, value, 'PXAT', expiry)
-    state = { kind = 'shared', value = value, limit = want.limit, token = token, used = 0 }
+    state = { kind = 'shared', value = value, limit = want.limit, token = token, used = 0,
+      plain = want.limit > 0 }
   end
   local member = owner .. int(want.weight)
   if want.hold > 0 then member = member .. '@' .. int(want.granted or now) end
   call('ZADD', held, expiry, member)
-  follow_holders()
+  state.plain = state.plain and want.weight == 1 and want.hold == 0
+  follow_holders(lock, held, state.plain)
   state.used = state.used + want.weight
   return state
 end

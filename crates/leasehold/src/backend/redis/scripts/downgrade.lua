@@ -26,7 +26,7 @@ if result == 'r' and state.kind == 'exclusive' then
   call('SET', lock, '~shared:0;' .. token, 'PXAT', int(expiry))
   call('ZADD', held, int(expiry), owner .. '1')
   call('PEXPIREAT', KEYS[6], int(expiry))
-  follow_holders()
+  follow_holders(lock, held)
 end
 if queued then settle(look()) end
 return result

@@ -31,7 +31,7 @@ local function remove(state)
     if owner == observed or owner == '~kept;' .. observed then
       call('ZREM', held, member)
       call('HDEL', KEYS[6], owner)
-      follow_holders()
+      follow_holders(lock, held, state.plain)
       return true, owner == observed and owner
     end
   end

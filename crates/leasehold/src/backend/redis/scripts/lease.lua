@@ -22,6 +22,6 @@ local function renew(state)
   end
   local member = state.kind == 'shared' and find_member(owner, weight, state, true)
   if not member then return 'n' end
-  lengthen(member, until_ms)
+  lengthen(state, member, until_ms)
   return 'r'
 end

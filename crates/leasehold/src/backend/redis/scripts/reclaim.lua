@@ -55,7 +55,7 @@ end
 
 local member = state.kind == 'shared' and find_member(owner, want.weight, state, want.hold > 0)
 if member then
-  lengthen(member, now + want.ttl)
+  lengthen(state, member, now + want.ttl)
 elseif state.kind == 'exclusive' then
   if want.ttl > call('PTTL', lock) then call('PEXPIREAT', lock, int(now + want.ttl)) end
 elseif fits(state, want) then

@@ -83,7 +83,7 @@ local function give_up(state)
   call('HDEL', KEYS[6], owner)
   local rest = left(granted or tonumber(state.token) / 1000)
   if rest > 0 then call('ZADD', held, int(now + rest), '~kept;' .. owner .. int(weight)) end
-  follow_holders()
+  follow_holders(lock, held, state.plain)
   return rest > 0 and 2 or 1
 end
 

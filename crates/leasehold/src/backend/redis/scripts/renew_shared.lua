@@ -18,6 +18,8 @@ local now = math.floor((time[1] * 1000000 + time[2]) / 1000)
 
 local function int(number) return string.format('%.0f', number) end
 
+-- include plain.lua
+
 -- Members by their owner, for each key that was searched: once, however many are asked for.
 local known = {}
 
@@ -46,11 +48,10 @@ local function renew(lock, held, phase, owner, weight, ttl)
   local member = find(held, owner, weight)
   if not member then return call('EXISTS', held) == 1 and 'n' or 'm' end
   if tonumber(call('ZSCORE', held, member)) < now + ttl then
+    local plain = is_plain(lock, held)
     call('ZREM', held, member)
     call('ZADD', held, int(now + ttl), member)
-    local last = call('ZREVRANGE', held, 0, 0, 'WITHSCORES')
-    call('PEXPIREAT', lock, last[2])
-    call('PEXPIREAT', held, last[2])
+    follow_holders(lock, held, plain)
   end
   return 'r'
 end
