@@ -35,7 +35,7 @@ public final class EarlyReleases implements GuardObserver, DisposableBean {
   @Override
   public void exclusionEnded(Guard guard) {
     PendingCommit.current()
-        .filter(it -> !it.covers(guard) && !SkippedChecks.contains(guard))
+        .filter(it -> !SkippedChecks.contains(guard) && !it.covers(guard))
         .filter(it -> !TestTransactions.isOwnTransaction())
         .ifPresent(it -> it.veto(refusal(guard)));
   }

@@ -7,9 +7,10 @@ import static org.springframework.transaction.support.TransactionSynchronization
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
 
 import dev.leasehold.Guard;
+import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
-import java.util.HashSet;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.WeakHashMap;
@@ -21,7 +22,9 @@ final class PendingCommit implements TransactionSynchronization {
   /** Weak, because a long transaction can have many locked calls in it. */
   private final Set<Guard> covered = Collections.newSetFromMap(new WeakHashMap<>());
 
-  private final Set<Long> claimedTokens = new HashSet<>();
+  /** One for each claimed resource that covers no guard yet. */
+  private final List<Long> claimedTokens = new ArrayList<>();
+
   private boolean hasClaimed;
   private @Nullable RuntimeException veto;
 
@@ -64,9 +67,16 @@ final class PendingCommit implements TransactionSynchronization {
     hasClaimed = true;
   }
 
-  /** Whether it has claimed with the guard or its tokens, or does not need to. */
+  /**
+   * Whether it has claimed with the guard or its tokens, or does not need to. The guard uses those
+   * tokens up, because another lock can have the same ones.
+   */
   boolean covers(Guard guard) {
-    return covered.contains(guard) || claimedTokens.containsAll(guard.fencingTokens().values());
+    Collection<Long> tokens = guard.fencingTokens().values();
+    if (claimedTokens.containsAll(tokens) && covered.add(guard)) {
+      tokens.forEach(claimedTokens::remove);
+    }
+    return covered.contains(guard);
   }
 
   boolean hasClaimedAny() {

@@ -27,6 +27,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.function.Executable;
+import org.mockito.Mockito;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
@@ -133,6 +134,25 @@ class PlainLocksTest {
           .withMessageContainingAll("before its transaction committed", "@WithLock");
     }
     assertThat(balance()).isZero();
+  }
+
+  /** On Redlock, locks that are acquired in the same second can have the same token. */
+  @Test
+  void aClaimedTokenCoversOnlyOneOfTheLocksThatHaveIt() {
+    Guard first = Mockito.mock(Guard.class);
+    Guard second = Mockito.mock(Guard.class);
+    Mockito.when(first.fencingTokens()).thenReturn(Map.of("a", 7L));
+    Mockito.when(second.fencingTokens()).thenReturn(Map.of("b", 7L));
+    service.write(
+        () -> {
+          PendingCommit commit = PendingCommit.current().orElseThrow();
+          commit.claim(List.of(7L));
+          assertThat(commit.covers(first)).isTrue();
+          assertThat(commit.covers(second)).as("covered by the first lock's claim").isFalse();
+          commit.claim(List.of(7L));
+          assertThat(commit.covers(first)).isTrue();
+          assertThat(commit.covers(second)).isTrue();
+        });
   }
 
   @Test
