@@ -206,6 +206,14 @@ impl Guard {
         self.check()
     }
 
+    /// Raises the minimum hold. `options` is JSON: `{"hold": …}`.
+    pub fn hold_at_least(&self, options: &str) -> Result<()> {
+        let options = Options::parse(self.client.language, options, &["hold"])?;
+        let hold = options.required_duration("hold")?;
+        self.held()?.each().for_each(|it| it.hold_at_least(hold));
+        self.check()
+    }
+
     /// Extends the lease. `options` is JSON: `{"ttl": …}`.
     pub fn extend(&self, options: &str) -> Call {
         let options = Options::parse(self.client.language, options, &["ttl"]);

@@ -140,6 +140,7 @@ fn on_guard(guard: &Guard, request: &[&str]) -> Reply {
     started(match *request {
         ["check"] => return Ok(guard.check().map(|()| None)?),
         ["progress"] => return Ok(guard.progress().map(|()| None)?),
+        ["holdAtLeast", options] => return Ok(guard.hold_at_least(options).map(|()| None)?),
         ["remaining"] => return Ok(Some(guard.remaining().to_string())),
         ["release", "SUCCEEDED"] => guard.release(Ending::Succeeded),
         ["release", "FAILED"] => guard.release(Ending::Failed),

@@ -113,6 +113,10 @@ impl Lifecycle {
                     self.terms.min_hold.get_or_insert(hold);
                 }
             }
+            Event::Hold(hold) => {
+                self.check()?;
+                self.terms.min_hold = self.terms.min_hold.max(Some(hold));
+            }
             Event::Extend(ttl) => self.check().map(|()| self.lease.asks(ttl))?,
             Event::Extended { sent, answer } => self.extended(now, sent, answer),
             // A writer's renewal says nothing about the reader that it has become.

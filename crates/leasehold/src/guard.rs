@@ -220,6 +220,12 @@ impl Guard {
         self.caller.report(Event::Progress);
     }
 
+    /// Raises the minimum hold that the release leaves, which counts from the grant.
+    #[doc(hidden)] // for the Java package's schedulers
+    pub fn hold_at_least(&self, hold: Duration) {
+        self.caller.report(Event::Hold(hold));
+    }
+
     /// The same lock for several tasks: released when the last clone is dropped, or by
     /// [`SharedGuard::release`]. This is what this crate has in place of re-entrancy.
     ///

@@ -165,6 +165,8 @@ pub enum Event {
     Progress,
     /// The holder's work is complete, and has earned this minimum hold.
     Complete(Duration),
+    /// The holder raises its minimum hold to this.
+    Hold(Duration),
     /// An extension to this TTL is about to be sent.
     Extend(Ttl),
     /// An extension was answered.

@@ -1,6 +1,9 @@
 use std::time::Duration;
 
-use super::{client, shaky::Shaky};
+use super::{
+    client,
+    shaky::{Call, InjectedFault, Shaky},
+};
 use crate::{Client, ErrorKind, LockRequest, Mode, backend::memory::Memory};
 
 #[test]
@@ -78,5 +81,24 @@ async fn a_try_of_a_multi_lock_goes_on_if_the_busy_lock_becomes_free() {
             let taken = taken.unwrap();
             assert!(taken.guards().iter().map(|it| it.name().as_str()).eq(names));
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raised_minimum_hold_survives_a_release_that_must_be_repeated() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    for fault in [InjectedFault::Unsent, InjectedFault::Cut] {
+        let memory = Memory::new();
+        let store = Shaky::new(&memory);
+        let client = Client::new(store.clone()).unwrap();
+        let guard = client.lock("a").acquire().await.unwrap();
+        guard.hold_at_least(HOUR);
+        guard.hold_at_least(HOUR / 60);
+        store.plan(Call::Release, fault);
+        let _ = guard.release().await;
+        tokio::time::sleep(HOUR / 2).await;
+        assert!(!client.inspect("a").await.unwrap().is_free(), "{fault:?}");
+        tokio::time::sleep(HOUR).await;
+        assert!(client.inspect("a").await.unwrap().is_free(), "{fault:?}");
     }
 }

@@ -36,9 +36,6 @@ final class Run {
   private static final ScheduledExecutorService TIMERS = timers();
   private static final Duration LONGEST_LEASE = Duration.ofDays(1);
 
-  /** In the text of a lease. It has the milliseconds from the grant. */
-  private static final int MINIMUM_HOLD_FIELD = 5;
-
   final Guard guard;
   private final CriticalSection section;
   private final Leasehold locks;
@@ -222,23 +219,12 @@ final class Run {
 
   /** The hold outlasts a shutdown of the client, and does not delay it. */
   private void releaseAfterHold() throws InterruptedException {
-    Lease lease = guard.intoLease();
     if (hasMinimumHolds()) {
-      // Now, because only a release cuts the hold of lockAtMostFor, and the process may end.
-      locks.release(withExtendedHold(lease));
-    } else {
-      releaseByTimer(lease);
+      guard.holdAtLeast(extendedHold);
+      guard.close();
+      return;
     }
-  }
-
-  private Lease withExtendedHold(Lease lease) {
-    String[] fields = lease.encode().split(":", -1);
-    long millis = Math.max(Long.parseLong(fields[MINIMUM_HOLD_FIELD]), extendedHold.toMillis());
-    fields[MINIMUM_HOLD_FIELD] = Long.toString(millis);
-    return Lease.decode(String.join(":", fields));
-  }
-
-  private void releaseByTimer(Lease lease) throws InterruptedException {
+    Lease lease = guard.intoLease();
     Duration rest = extendedHold.minus(age());
     Lease kept = rest.compareTo(guard.ttl()) > 0 ? locks.renew(lease, rest) : lease;
     Runnable release =
