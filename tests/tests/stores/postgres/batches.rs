@@ -1,12 +1,12 @@
 //! Set-based and prepared statements.
 
 use leasehold::{Client, Guard, Result};
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::{proxy::Proxy, servers::PostgresServer};
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 
 use super::{LONG, on, pool, rows};
-use crate::common::retry;
+use crate::common::{connect, retry};
 
 /// Logs each update of the table, and can make the session forget its prepared statements.
 const SPY: &str = "
@@ -155,4 +155,15 @@ async fn a_held_name_whose_row_is_being_written_is_busy() {
     let update = sqlx::raw_sql("UPDATE leasehold.locks SET entry = entry WHERE name = 'held'");
     update.execute(&mut *blocker).await.unwrap();
     assert!(client.lock("held").try_acquire().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_huge_value_of_another_program_is_refused_unread() {
+    let server = PostgresServer::start();
+    let proxy = Proxy::start(server.address()).await;
+    let client = connect(&server.url_at(proxy.address())).await;
+    server.sql("INSERT INTO leasehold.locks VALUES ('x', 1, now(), repeat('a', 17 << 20))");
+    let error = client.lock("x").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("is not a lock"), "{error}");
+    assert!(proxy.reply_bytes() < 1 << 20, "{}", proxy.reply_bytes());
 }

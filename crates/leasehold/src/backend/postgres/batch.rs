@@ -20,6 +20,9 @@ use crate::backend::register::Claim;
 /// After so many transactions a connection is worth preparing: a short command has fewer.
 const PREPARE_AFTER: u32 = 16;
 
+/// A value with more bytes is another program's, and is not fetched. MySQL's column has this limit.
+const MAX_READ: usize = 16 << 20;
+
 /// Something to be executed. Each row of its answer begins with its tag.
 #[derive(Debug)]
 pub(super) enum Operation {
@@ -116,7 +119,8 @@ impl Kind {
         // tokens that the name had before.
         let select = || {
             format!(
-                "SELECT tag, {version}, entry, \
+                "SELECT tag, {version}, \
+                 CASE WHEN octet_length(entry) <= {MAX_READ} THEN entry ELSE 'no lock' END, \
                  (date_part('epoch', clock_timestamp() - written) * 1000000)::int8, \
                  CASE WHEN entry = '' THEN {number} ELSE 0 END FROM {asked}, \
                  LATERAL (SELECT * FROM {schema}.locks WHERE name = asked.name LIMIT 1) AS it"
