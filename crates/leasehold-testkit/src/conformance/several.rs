@@ -33,7 +33,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
             .acquire_all(&requests(&peer, &names))
             .await
             .unwrap(),
-        MultiAttempt::Busy(1)
+        MultiAttempt::Busy(2)
     );
     assert!(peer.status("{several}/a").await.is_free());
     assert!(peer.status("{several}/c").await.is_free());
