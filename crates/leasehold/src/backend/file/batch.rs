@@ -134,7 +134,8 @@ impl<'a> Batch<'a> {
         let mut attempt = self.change_for(key, Some(Caller { owner, ticket }), |entry, turn| {
             entry.acquire(request, session, turn)
         })?;
-        if let Attempt::Queued(queued) = &mut attempt {
+        // Only at the join, because the heartbeats of N waiters would count N² rows.
+        if let (Attempt::Queued(queued), None) = (&mut attempt, ticket) {
             let unread = self.entries[key].unread_before(&self.transaction, key, queued.ticket);
             queued.place += unread.map_err(|error| failure::sql(self.path, error))?;
         }
