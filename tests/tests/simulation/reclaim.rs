@@ -163,6 +163,9 @@ impl Case {
                     let member = format!("{}{}", it.owner, it.mode.weight());
                     (member.into_bytes(), it.expires.as_millis().cast_signed())
                 });
+                let is_plain = |it: &Member| it.mode.limit() > 0 && it.mode.weight() == 1;
+                let mark = 17_300 * u64::from(members.iter().all(is_plain));
+                let end = end.map(|it| it + mark);
                 put(keys.held(), Data::Sorted(scored.collect()), end);
             }
         }
