@@ -133,11 +133,10 @@ public final class Guard implements AutoCloseable {
   }
 
   /**
-   * Raises the minimum hold that the release leaves, which counts from the grant. Redlock and
-   * ZooKeeper have no such holds.
+   * Raises the minimum hold that the release leaves, which counts from the grant. It is meant for
+   * schedulers. Redlock and ZooKeeper have no such holds.
    *
    * @throws LockLostException unless the lock is held
-   * @hidden It is for the ShedLock provider.
    */
   public void holdAtLeast(Duration hold) {
     perform("holdAtLeast", Options.NONE.with("hold", hold).json());
