@@ -25,10 +25,10 @@ const MIN_PROBE: Duration = Duration::from_secs(1);
 
 /// Several locks at once: all or none, under one guard.
 ///
-/// Where the store can, they are taken in one atomic step. When one of them is held, a call with
-/// a wait takes them in sorted order, waiting in turn for each, so that callers who name the same locks in another
-/// order never wait for each other in a circle, and single lockers cannot starve them. A name given
-/// twice counts once.
+/// Where the store can, they are taken in one atomic step. When one of them is held, a call with a
+/// wait takes them in sorted order, waiting in turn for each, so that callers who name the same
+/// locks in another order never wait for each other in a circle, and single lockers cannot starve
+/// them. A name given twice counts once.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
