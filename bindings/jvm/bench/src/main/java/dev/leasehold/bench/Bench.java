@@ -45,14 +45,18 @@ public final class Bench {
 
   private Bench() {}
 
-  public static void main(String[] arguments) throws Exception {
-    // The subjects' threads would keep a failed run alive.
+  /** The subjects' threads would keep a failed run alive. */
+  static void exitOnFailure() {
     Thread.currentThread()
         .setUncaughtExceptionHandler(
             (thread, failure) -> {
               thread.getThreadGroup().uncaughtException(thread, failure);
               System.exit(1);
             });
+  }
+
+  public static void main(String[] arguments) throws Exception {
+    exitOnFailure();
     String url = arguments[0];
     String mode = arguments[1];
     int amount = Integer.parseInt(arguments[2]);

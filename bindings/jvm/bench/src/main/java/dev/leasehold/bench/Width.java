@@ -42,13 +42,7 @@ public final class Width {
   private Width() {}
 
   public static void main(String[] arguments) throws Exception {
-    // The threads of Spring and Redisson would keep the process alive.
-    Thread.currentThread()
-        .setUncaughtExceptionHandler(
-            (thread, failure) -> {
-              thread.getThreadGroup().uncaughtException(thread, failure);
-              System.exit(1);
-            });
+    Bench.exitOnFailure();
     String url = arguments[0];
     try (Leasehold locks = Leasehold.builder(url).defaultWait(Duration.ofSeconds(60)).build()) {
       Callable<Integer> call = prepare(locks, url, arguments[1], Integer.parseInt(arguments[2]));
