@@ -57,10 +57,13 @@ pub(crate) fn hide_url(global: &mut Global, arguments: &[OsString]) -> Result<()
 /// Whether `url` has a password. A user without one is masked too, and so are options such as
 /// `get-server-public-key=true` and `key=/tls/client`, but they are no secrets.
 pub(crate) fn is_in(url: &str) -> bool {
-    let is_plain = |value: &str| matches!(value, "" | "true" | "false") || value.starts_with('/');
+    let is_plain = |(name, value): (&str, &str)| {
+        let takes_path = name == "key" || name.ends_with("file");
+        matches!(value, "" | "true" | "false") || takes_path && value.starts_with('/')
+    };
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let mut options = Vec::from_iter(query.split('&'));
-    options.retain(|it| !it.split_once('=').is_some_and(|(_, value)| is_plain(value)));
+    options.retain(|it| !it.split_once('=').is_some_and(is_plain));
     let shown = without_password(&format!("{address}?{}", options.join("&")));
     shown.contains(":***") || shown.contains("=***")
 }
@@ -81,4 +84,16 @@ fn mask(arguments: &[OsString]) -> Vec<OsString> {
         }
     }
     masked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_that_begins_with_a_slash_is_no_path() {
+        let has = |query| is_in(&format!("redis://host?{query}"));
+        assert!(has("password=/Zq8x") && has("secret_access_key=/Zq8x"));
+        assert!(!has("key=/tls/client") && !has("password_file=/run/password"));
+    }
 }
