@@ -148,14 +148,28 @@ class EarlierReads(Bank):
         with memory.begin() as db:
             Base.metadata.create_all(db)
             db.execute(sa.insert(Account).values(id=7, balance=0))
-        with self.engine.connect() as db, db.begin():
+        with self.engine.connect() as db:
+            db.begin()
             for number, session in enumerate(
                 [Session(db), Session(binds={Base: db}), Session(memory)]
             ):
                 with self.subTest(number), session as self.session:
                     self.account = self.session.get_one(Account, 7)
                     self.locks.locked("a")(self.deposit)()
-        self.assertEqual(self.balance(), 2)
+            self.assertEqual(db.scalar(sa.select(Account.balance)), 2)
+        with memory.begin() as db, Session(db) as self.session:
+            self.account = self.session.get_one(Account, 7)
+            self.locks.locked("a")(self.deposit)()
+
+    def test_an_outer_transaction_that_commits_is_refused_then(self) -> None:
+        with self.engine.connect() as db:
+            db.begin()
+            with Session(db) as self.session:
+                self.account = self.session.get_one(Account, 7)
+                with self.locks.lock("a"):
+                    self.deposit()
+                    self.assertRaisesRegex(Invalid, "before the lock", db.commit)
+        self.assertEqual(self.balance(), 0)
 
     def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
         other = sa.create_engine("sqlite://")

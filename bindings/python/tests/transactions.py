@@ -378,6 +378,33 @@ class SqlAlchemy(Transactions):
                     self.deposit(session)
                     session.commit()
 
+    def test_an_outer_transaction_cannot_commit_after_the_lock(self) -> None:
+        for mode in ("create_savepoint", "conditional_savepoint"):
+            with (
+                self.refused(),
+                self.engine.begin() as db,
+                Session(db, join_transaction_mode=mode) as session,
+                self.locks.lock("a"),
+            ):
+                self.deposit(session)
+                session.commit()
+        self.assertEqual(self.balance(), 0)
+
+    def test_an_outer_transaction_commits_inside_the_lock_or_with_a_claim(self) -> None:
+        with self.locks.lock("a"), self.engine.begin() as db, Session(db) as session:
+            self.deposit(session)
+            session.commit()
+        with self.engine.begin() as db, Session(db) as session, self.locks.lock("a") as guard:
+            claim(session, guard)
+            self.deposit(session)
+            session.commit()
+        with self.engine.begin() as db, Session(db) as session:
+            self.deposit(session)
+            session.flush()
+            with self.locks.lock("a"):
+                session.commit()
+        self.assertEqual(self.balance(), 3)
+
     def test_a_session_that_only_closes_leaves_its_connection_s_writes_uncommitted(self) -> None:
         with self.engine.connect() as db, self.refused(), self.locks.lock("a"):
             db.execute(DEPOSIT)

@@ -34,6 +34,9 @@ _sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Sources]] = WeakKeyD
 # For each connection, the locks around the beginning of its transaction.
 _begun_under: WeakKeyDictionary[Any, tuple[Writes, ...]] = WeakKeyDictionary()
 
+# The transactions that must fail at their commit, each with what makes its error.
+refusals: WeakKeyDictionary[Any, Callable[[], Exception]] = WeakKeyDictionary()
+
 
 def listen() -> None:
     # Each query and each `get` looks here first, and no event reports that.
@@ -105,15 +108,17 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
     for key in _replaced(state):
         # Of nested locks, any may be the one that protects the row.
         problems = [_problem(it, state, key, connection) for it in readers]
-        if all(problems) and not _is_test(state.session, connection):
-            raise refused(f"this {mapper.class_.__name__} {problems[0]}")
+        if all(problems) and not is_in_memory(connection):
+            refusal = functools.partial(refused, f"this {mapper.class_.__name__} {problems[0]}")
+            _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
+            if commits and transaction is connection.get_transaction():
+                raise refusal()
+            # A test binds its session to an outer transaction too, but never commits that.
+            refusals[connection.get_transaction()] = refusal
 
 
-def _is_test(session: Any, connection: Any) -> bool:
-    """A test shares its session with the code under test, in an outer transaction or in memory."""
-    _, transaction, commits, _ = session.get_transaction()._connections[connection]
-    if not commits or transaction is not connection.get_transaction():
-        return True
+def is_in_memory(connection: Any) -> bool:
+    """Such a database is a test's, which may share its session with the code under test."""
     return connection.dialect.name == "sqlite" and not any(
         file for *_, file in connection.exec_driver_sql("PRAGMA database_list").all()
     )

@@ -4,16 +4,12 @@ import functools
 import re
 from collections.abc import Callable
 from typing import Any
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from sqlalchemy import engine, event, orm
 
-from ._reads_sqlalchemy import is_autocommit, listen
+from ._reads_sqlalchemy import is_autocommit, is_in_memory, listen, refusals
 from ._transactions import Writes, forget, is_claim, is_locked_write, note, uncommitted, watching
-
-# They fail at their commit, because the end of a lock cannot roll an async session back.
-_aborted: WeakSet[Any] = WeakSet()
-
 
 # For each savepoint, the locks under which it made its transaction's first write.
 _first_writes: WeakKeyDictionary[Any, list[Writes]] = WeakKeyDictionary()
@@ -54,15 +50,21 @@ def _abort_connection(transaction: Any, _: Writes) -> bool:
     connection = transaction.connection
     if not transaction.is_active or connection.invalidated or is_autocommit(connection):
         return False
-    _aborted.add(transaction)
+    # It fails at its commit, because the end of a lock cannot roll an async session back.
+    refusals[transaction] = uncommitted
     return True
 
 
+def _abort_silently(transaction: Any, writes: Writes) -> bool:
+    _abort_connection(transaction, writes)
+    return False
+
+
 def _on_commit(connection: Any) -> None:
-    if connection.get_transaction() in _aborted:
+    if (transaction := connection.get_transaction()) in refusals:
         # SQLAlchemy takes a transaction whose commit has failed for ended.
         connection.dialect.do_rollback(connection.connection)
-        raise uncommitted()
+        raise refusals[transaction]()
 
 
 def _on_session_use(session: Any, *_: object) -> None:
@@ -85,20 +87,24 @@ def _abort_session(session: Any, writes: Writes) -> bool:
         return False
     if not (session.new or session.deleted or any(map(session.is_modified, session.dirty))):
         return False
-    _aborted.add(transaction)
+    refusals[transaction] = uncommitted
     return True
 
 
 def _on_session_commit(session: Any) -> None:
-    if session.get_transaction() in _aborted:
+    if session.get_transaction() in refusals:
         raise uncommitted()
 
 
 def _after_session_commit(session: Any) -> None:
-    """A test binds its session to a transaction that it never commits."""
-    if not session.in_nested_transaction():
-        for root in filter(None, _roots(session.get_transaction())):
-            forget(root, watching.get())
+    """An outer transaction that is still open may be a test's, so only its commit is refused."""
+    if session.in_nested_transaction():
+        return
+    for root in filter(None, _roots(session.get_transaction())):
+        for writes in watching.get():
+            uses = writes.uses
+            if uses and (use := uses.pop(root, None)) and not is_in_memory(root.connection):
+                uses[root] = use._replace(abort=_abort_silently)
 
 
 def _roots(transaction: Any) -> list[Any]:
