@@ -210,7 +210,14 @@ impl Guard {
     pub fn hold_at_least(&self, options: &str) -> Result<()> {
         let options = Options::parse(self.client.language, options, &["hold"])?;
         let hold = options.required_duration("hold")?;
-        self.held()?.each().for_each(|it| it.hold_at_least(hold));
+        let held = self.held()?;
+        // A job sets its own hold, and Redis records no time of grant for a shared holder without one.
+        if matches!(held.grant, Grant::Job(_)) || held.each().any(|it| it.mode().is_shared()) {
+            let message = "only a plain exclusive lock can raise its minimum hold";
+            let hint = "give the lock its minimum hold before you acquire it";
+            return Err(Failure::new("invalid", message).with("hint", hint));
+        }
+        held.each().for_each(|it| it.hold_at_least(hold));
         self.check()
     }
 

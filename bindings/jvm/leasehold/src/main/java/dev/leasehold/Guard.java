@@ -133,8 +133,8 @@ public final class Guard implements AutoCloseable {
   }
 
   /**
-   * Raises the minimum hold that the release leaves, which counts from the grant. It is meant for
-   * schedulers. Redlock and ZooKeeper have no such holds.
+   * Raises the minimum hold that the release of a plain exclusive lock leaves, which counts from
+   * the grant. It is meant for schedulers. Redlock and ZooKeeper have no such holds.
    *
    * @throws LockLostException unless the lock is held
    */

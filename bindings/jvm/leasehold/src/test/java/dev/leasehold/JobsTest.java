@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
@@ -40,6 +41,18 @@ class JobsTest extends Fixture {
     assertThat(record.lastRun().pid()).isEqualTo(ProcessHandle.current().pid());
     assertThat(record.lastRun().startedAt())
         .isBetween(Instant.now().minus(ofMinutes(5)), Instant.now());
+  }
+
+  @Test
+  void onlyAPlainExclusiveLockRaisesItsMinimumHold() throws Exception {
+    Consumer<Guard> isRefused =
+        guard ->
+            assertThatThrownBy(() -> guard.holdAtLeast(ofMinutes(1)))
+                .hasMessageContaining("only a plain exclusive lock");
+    assertThat(job.withRetryFailed(true).run(isRefused::accept)).isTrue();
+    try (Guard reader = locks.readLock("a").acquire()) {
+      isRefused.accept(reader);
+    }
   }
 
   @Test
