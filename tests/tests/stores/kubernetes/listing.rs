@@ -43,6 +43,33 @@ async fn a_listing_rereads_only_the_leases_that_seem_to_have_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_listing_shows_the_waiters_behind_another_program() {
+    // The waiter's heartbeat lasts for ten seconds.
+    let with_heartbeat_at = |second: u8| {
+        let mut lease = renewed_at("job", 40);
+        let time = format!("2024-01-01T00:00:{second:02}Z");
+        let fields = json!({ "f:metadata": { "f:annotations": { "f:leasehold/entry": {} } } });
+        let manager = json!({ "manager": "leasehold", "time": time, "fieldsV1": fields });
+        let metadata = &mut lease["metadata"];
+        metadata["managedFields"] = json!([metadata["managedFields"][0], manager]);
+        let owner = "4fyh1tkvm8ac7936t0pbwjzd1w;f0vvdkf1y7a5e;web-1/1;;";
+        let entry =
+            format!("leasehold1 1 1 other 0 0\nwaits {owner} exclusive 1 10000000 1 10000 0 1\n");
+        metadata["annotations"] = json!({ "leasehold/entry": entry });
+        lease
+    };
+    let server = Mock::start().await;
+    let client = connect(&server.url()).await;
+    {
+        let mut state = server.state();
+        state.second = 50;
+        state.listed.push(with_heartbeat_at(30));
+        state.leases.insert("job".into(), with_heartbeat_at(49));
+    }
+    assert_eq!(client.list("").await.unwrap()[0].waiters.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: restarts an API server"]
 async fn a_listing_continues_after_its_token_has_expired() {
     let mut server = KubernetesServer::start();

@@ -184,6 +184,10 @@ fn is_unexpired(found: &Found<Lease>) -> bool {
     let (Some(age), Some(state)) = (found.age, register::wire::parse(&found.text)) else {
         return false;
     };
+    // After another program's write, the text already lacks the lines that seem expired.
+    if found.version.has_entries() && !found.version.is_spec_ours() {
+        return false;
+    }
     // The age is the difference of two whole seconds, less one.
     let now = WRITTEN.after(age + Duration::from_secs(2));
     let holders = state.entry.members.iter().map(|it| it.expires);
