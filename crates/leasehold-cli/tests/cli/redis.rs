@@ -9,7 +9,7 @@ use std::{
 use leasehold::blocking::Client;
 use leasehold_testkit::{
     conformance::client::patient,
-    servers::{RedisCluster, RedisServer, SentinelSet, refusing_address},
+    servers::{Data, RedisCluster, RedisServer, SentinelSet, refusing_address},
 };
 use nix::sys::signal::Signal;
 
@@ -313,6 +313,19 @@ fn who_waits_for_a_free_lock_is_told_why() {
     );
     server.cli(&["CONFIG", "SET", "maxmemory", "0"]);
     assert_eq!(running.end().code(), 0);
+}
+
+#[test]
+fn who_waits_for_a_grace_period_is_told_why() {
+    let mut server = RedisServer::start();
+    let store = Store::at(&format!("{}?grace=30s", server.url()));
+    store.ask(["run", "j", "--", "true"]);
+    server.cli(&["SAVE"]);
+    server.restart(Data::Kept);
+    let running = store.start(["run", "j", "--", "true"]);
+    wait_until("it is told", || running.stderr().contains("waiting for"));
+    let said = running.stderr();
+    assert!(said.contains("grants no lock while the holders"), "{said}");
 }
 
 #[test]

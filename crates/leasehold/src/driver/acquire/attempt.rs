@@ -123,6 +123,7 @@ impl<'a> Acquiring<'a> {
         let Some(extension) = self.grace.extend(now, end, give_up) else {
             return self.take_in(Err(failure.clone()));
         };
+        self.telemetry.failed(failure);
         self.caller.report(Event::Rejected);
         self.deadlines.extend(extension);
         self.machine.extend(extension);
