@@ -123,6 +123,23 @@ async fn an_adoption_marker_and_the_epoch_of_a_restarted_redis() {
     assert_eq!(epoch(), restored);
 }
 
+#[tokio::test]
+async fn a_redis_semaphore_whose_expiry_marks_its_holders_as_plain() {
+    let (server, format) = ([RedisServer::start()], "0.2.0/redis-semaphore");
+    restore::redis(&server, format);
+    let client = connect(&server[0].url()).await;
+    let locks = client.list("").await.unwrap();
+    let fixture = restore::fixture(format);
+    assert_eq!(
+        Value::from_iter(locks.iter().map(summary)),
+        fixture["locks"]
+    );
+
+    let exports = client.semaphore("exports", 3);
+    let third = exports.try_acquire().await.unwrap();
+    assert!(third.is_some() && exports.try_acquire().await.unwrap().is_none());
+}
+
 #[test]
 fn a_fencing_token_converts_to_integers() {
     let token = FencingToken::new(7).unwrap();
