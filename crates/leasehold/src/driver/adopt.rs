@@ -31,7 +31,6 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     // First, because a renewal would unbind the lease from another adopter, or keep a crashed
     // one's lease alive.
     let marker = Box::pin(adoption_marker::take(driver, lease)).await?;
-    marker.lock().is_adoption_marker = true;
     caller.lock().adoption_marker = Some(Arc::new(marker));
     caller.lock().is_adopted = true;
     let sent = shared.clock.now();

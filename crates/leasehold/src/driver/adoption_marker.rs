@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Holder, HolderKind, Label, Mode, Name, Ttl,
+    Holder, HolderKind, Label, Mode, Name, Status, Ttl,
     lease::{Loss, Renew},
     lifecycle::Event,
 };
@@ -30,33 +30,33 @@ pub(crate) const PREFIX: &str = "leasehold-adopted.";
 /// Takes the marker of `lease`. Fails with `Busy` while another guard has it, and with `Lost` if the
 /// lease has ended meanwhile.
 pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> {
-    let shared = &driver.shared;
-    let until = shared.clock.now().after(shared.settings.call_timeout);
-    let status = shared.timeout(until, "the adoption", shared.inspect(&lease.name));
-    let holders = status.await.map_err(|it| shared.error(it))?.holders;
-    let is_own = |it: &&Holder| it.kind == HolderKind::Held && it.value == lease.owner.as_str();
-    let own = holders.iter().find(is_own);
-    // An earlier holder may have extended the lease beyond its TTL.
-    let left = own.and_then(|it| it.remaining).unwrap_or_default();
     let spec = LockSpec {
         name: Name::new(format!("{PREFIX}{:032x}", fnv(lease.owner.as_str())))?,
         mode: Mode::Exclusive,
-        ttl: outlasting(driver, left.max(lease.ttl.get())),
+        ttl: outlasting(driver, lease.ttl.get()),
         renew: Renew::default(),
         min_hold: None,
         crash_hold: None,
         label: Label::default(),
     };
-    match acquire(driver, &spec, Duration::ZERO).await {
-        Ok(marker) => {
-            marker.report(Event::Deliver);
-            Ok(marker)
+    let marker = match acquire(driver, &spec, Duration::ZERO).await {
+        Ok(marker) => marker,
+        Err(error) if error.kind() != ErrorKind::Busy => return Err(error),
+        Err(error) => {
+            return Err(match remaining(driver, lease).await {
+                Ok(_) => adopted_by(error.holder()),
+                Err(loss) => lost(&lease.name, loss),
+            });
         }
-        Err(error) if error.kind() != ErrorKind::Busy => Err(error),
-        Err(error) if own.is_some() => Err(adopted_by(error.holder())),
-        Err(_) if holders.is_empty() => Err(lost(&lease.name, Loss::Missing)),
-        Err(_) => Err(lost(&lease.name, Loss::Taken)),
+    };
+    marker.report(Event::Deliver);
+    marker.lock().is_adoption_marker = true;
+    // An earlier holder may have extended the lease beyond its TTL.
+    let left = remaining(driver, lease).await.unwrap_or_default();
+    if left > lease.ttl.get() {
+        outlast(&marker, &lease.name, left).await?;
     }
+    Ok(marker)
 }
 
 /// If `guard` was adopted, makes its marker outlast an extension to `ttl`.
@@ -66,10 +66,30 @@ pub(crate) async fn cover(guard: &Caller, ttl: Ttl) -> Result<()> {
     let Some(marker) = guard.lock().adoption_marker.clone() else {
         return Ok(());
     };
-    match extend(&marker, outlasting(&guard.driver, ttl.get())).await {
-        Err(error) if error.kind() != ErrorKind::Lost => {
-            Err(error.with_lock_name(guard.name.as_str()))
-        }
+    outlast(&marker, &guard.name, ttl.get()).await
+}
+
+/// The time that `lease` has left, or how it has ended. If the read fails, as it does while a Redis
+/// slot migrates, this assumes the longest possible time.
+async fn remaining(driver: &Driver, lease: &Lease) -> Result<Duration, Loss> {
+    let shared = &driver.shared;
+    let until = shared.clock.now().after(shared.settings.call_timeout);
+    let status = shared.timeout(until, "the adoption", shared.inspect(&lease.name));
+    let Ok(Status { holders, .. }) = status.await else {
+        return Ok(Ttl::MAX.get());
+    };
+    let is_own = |it: &&Holder| it.kind == HolderKind::Held && it.value == lease.owner.as_str();
+    match holders.iter().find(is_own) {
+        Some(own) => Ok(own.remaining.unwrap_or_default()),
+        None if holders.is_empty() => Err(Loss::Missing),
+        None => Err(Loss::Taken),
+    }
+}
+
+/// Extends `marker` beyond a lease on `name` that ends after `span`.
+async fn outlast(marker: &Caller, name: &Name, span: Duration) -> Result<()> {
+    match extend(marker, outlasting(&marker.driver, span)).await {
+        Err(error) if error.kind() != ErrorKind::Lost => Err(error.with_lock_name(name.as_str())),
         _ => Ok(()),
     }
 }

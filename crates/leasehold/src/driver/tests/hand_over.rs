@@ -87,13 +87,15 @@ async fn refusal(client: &Client, lease: &Lease) -> ErrorKind {
 
 #[tokio::test(start_paused = true)]
 async fn retries_after_an_adopter_s_crash_get_busy_and_then_lost() {
-    // The lease is extended by nobody, before the adoption, or by the adopter.
-    for (before, after) in [(1, 1), (600, 1), (1, 600)] {
+    // The lease is extended by nobody, before the adoption, or by the adopter. So many of the
+    // adopter's reads are refused.
+    for (before, after, refused) in [(1, 1, 0), (600, 1, 0), (1, 600, 0), (600, 1, 9)] {
         let memory = Memory::new();
         let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
         let retrying = client(&memory);
         retrying.renew(&lease, before * SECOND).await.expect("held");
         let crashing = Client::new(shaky.clone()).expect("a runtime is there");
+        (0..refused).for_each(|_| shaky.plan(Call::Inspect, InjectedFault::Unsent));
         let guard = crashing.adopt(lease.clone()).await.expect("held");
         guard.extend(after * SECOND).await.expect("held");
         tokio::time::sleep(19 * SECOND).await;

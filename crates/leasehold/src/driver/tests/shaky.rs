@@ -30,6 +30,7 @@ pub(super) enum Call {
     Release,
     Detach,
     Downgrade,
+    Inspect,
 }
 
 /// What becomes of one call.
@@ -331,7 +332,9 @@ impl Backend for Shaky {
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         // No real store answers in the first poll.
         tokio::task::yield_now().await;
-        Backend::inspect(&self.memory, name).await
+        let fault = self.line().next(Call::Inspect);
+        self.pass_as(fault, Backend::inspect(&self.memory, name))
+            .await?
     }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
