@@ -30,11 +30,20 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     let caller = reserve(driver, lease, renew).await?;
     // First, because a renewal would unbind the lease from another adopter, or keep a crashed
     // one's lease alive.
-    let marker = Box::pin(adoption_marker::take(driver, lease)).await?;
-    caller.lock().adoption_marker = Some(Arc::new(marker));
+    let marker = Arc::new(Box::pin(adoption_marker::take(driver, lease)).await?);
+    caller.lock().adoption_marker = Some(Arc::clone(&marker));
     caller.lock().is_adopted = true;
-    let sent = shared.clock.now();
-    let ttl = detach(driver, lease, sent, "the adoption").await?;
+    let mut sent = shared.clock.now();
+    let mut ttl = detach(driver, lease, sent, "the adoption").await?;
+    if Box::pin(adoption_marker::cover_remaining(&marker, lease)).await? {
+        sent = shared.clock.now();
+        ttl = detach(driver, lease, sent, "the adoption").await?;
+    }
+    // After a pause, another guard may have taken the marker and adopted the lease.
+    if marker.apply(Event::Check).is_err() {
+        let reason = "the adoption has lost its marker, so another guard may have the lease";
+        return Err(shared.error(Failure::unavailable(reason)));
+    }
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();
     if left < validity::minimum(ttl) {
         let reason = "the store responded too slowly: the lease had almost expired";

@@ -51,12 +51,18 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
     };
     marker.report(Event::Deliver);
     marker.lock().is_adoption_marker = true;
-    // An earlier holder may have extended the lease beyond its TTL.
-    let left = remaining(driver, lease).await.unwrap_or_default();
-    if left > lease.ttl.get() {
-        outlast(&marker, &lease.name, left).await?;
-    }
     Ok(marker)
+}
+
+/// Extends `marker` if an earlier holder has extended `lease` beyond it, and returns whether it did.
+/// This follows the adoption's renewal, because on etcd that restarts the whole extension.
+pub(super) async fn cover_remaining(marker: &Caller, lease: &Lease) -> Result<bool> {
+    let left = remaining(&marker.driver, lease).await.unwrap_or_default();
+    let is_longer = left > lease.ttl.get() * 4 / 3;
+    if is_longer {
+        outlast(marker, &lease.name, left).await?;
+    }
+    Ok(is_longer)
 }
 
 /// If `guard` was adopted, makes its marker outlast an extension to `ttl`.
@@ -73,7 +79,9 @@ pub(crate) async fn cover(guard: &Caller, ttl: Ttl) -> Result<()> {
 /// slot migrates, this assumes the longest possible time.
 async fn remaining(driver: &Driver, lease: &Lease) -> Result<Duration, Loss> {
     let shared = &driver.shared;
-    let until = shared.clock.now().after(shared.settings.call_timeout);
+    // The lease runs down meanwhile.
+    let limit = shared.settings.call_timeout.min(lease.ttl.get() / 4);
+    let until = shared.clock.now().after(limit);
     let status = shared.timeout(until, "the adoption", shared.inspect(&lease.name));
     let Ok(Status { holders, .. }) = status.await else {
         return Ok(Ttl::MAX.get());

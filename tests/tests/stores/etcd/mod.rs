@@ -14,6 +14,7 @@ use leasehold_tests::cluster::{self, Cluster, LONG, Site};
 use crate::common::{ACTOR, HISTORIES, cycle};
 
 mod access;
+mod adoption;
 mod batches;
 mod clusters;
 mod compaction;

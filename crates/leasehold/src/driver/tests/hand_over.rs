@@ -113,6 +113,25 @@ async fn retries_after_an_adopter_s_crash_get_busy_and_then_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_adoption_that_loses_its_marker_gives_no_second_guard() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let slow = Client::new(shaky.clone()).expect("a runtime is there");
+    let extended = client(&memory).renew(&lease, 600 * SECOND).await;
+    extended.expect("held");
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
+    let overtake = async {
+        tokio::time::sleep(SECOND / 2).await;
+        let markers = memory.scan(adoption_marker::PREFIX, None).await;
+        memory.lose(markers.expect("answered").entries[0].name.as_str());
+        client(&memory).adopt(lease.clone()).await.expect("held")
+    };
+    let (late, guard) = tokio::join!(biased; slow.adopt(lease.clone()), overtake);
+    assert_eq!(late.expect_err("two guards").kind(), ErrorKind::Unavailable);
+    guard.release().await.expect("held");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_adoption_s_marker_is_not_listed_and_ends_with_a_shutdown() {
     let memory = Memory::new();
     let (lease, adopter) = (lease(&memory).await, client(&memory));
