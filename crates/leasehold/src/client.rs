@@ -237,12 +237,12 @@ impl Client {
     ///
     /// `Busy` while another client has adopted it, also if that client has crashed; `Conflict` when
     /// this client has; `Lost` when the lease is over; `Unavailable`, `Ambiguous`, `Denied`. After an
-    /// error the lease is as it was, or lengthened once.
+    /// error the lease is as it was, or renewed.
     ///
     /// # Cancel safety
     ///
-    /// Safe: the lease may have been lengthened once. It can be adopted again as soon as the clean-up
-    /// in the background has reached the store.
+    /// Safe: the lease may have been renewed. It can be adopted again as soon as the clean-up in the
+    /// background has reached the store.
     pub async fn adopt(&self, lease: Lease) -> Result<Guard> {
         self.adopt_with(lease, self.defaults.renew).await
     }

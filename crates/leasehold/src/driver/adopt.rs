@@ -22,8 +22,7 @@ use crate::{
     lease::Lease,
 };
 
-/// Renews `lease` and takes it over. Dropping the future leaves the lease as it was, or extended
-/// once.
+/// Renews `lease` and takes it over. Dropping the future leaves the lease as it was, or renewed.
 pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     driver.check_accepting()?;
     let shared = &driver.shared;
@@ -35,21 +34,19 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     caller.lock().is_adopted = true;
     let mut sent = shared.clock.now();
     let mut ttl = detach(driver, lease, sent, "the adoption").await?;
-    if Box::pin(adoption_marker::cover_remaining(&marker, lease)).await? {
+    adoption_marker::check(&marker)?;
+    let fresh_until = shared.clock.now().after(ttl.get() / 10);
+    let is_seen = Box::pin(adoption_marker::cover_remaining(&marker, lease)).await?;
+    if !is_seen || shared.clock.now() > fresh_until {
         sent = shared.clock.now();
         ttl = detach(driver, lease, sent, "the adoption").await?;
     }
-    // After a pause, another guard may have taken the marker and adopted the lease.
-    if marker.apply(Event::Check).is_err() {
-        let reason = "the adoption has lost its marker, so another guard may have the lease";
-        return Err(shared.error(Failure::unavailable(reason)));
-    }
+    adoption_marker::check(&marker)?;
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();
     if left < validity::minimum(ttl) {
         let reason = "the store responded too slowly: the lease had almost expired";
         return Err(shared.error(Failure::unavailable(reason)));
     }
-    driver.check_usable()?;
     caller.hold(Grant::new(lease.token, ttl), sent)?;
     Ok(caller)
 }

@@ -43,7 +43,7 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
         Ok(marker) => marker,
         Err(error) if error.kind() != ErrorKind::Busy => return Err(error),
         Err(error) => {
-            return Err(match remaining(driver, lease).await {
+            return Err(match remaining(driver, lease, Duration::MAX).await {
                 Ok(_) => adopted_by(error.holder()),
                 Err(loss) => lost(&lease.name, loss),
             });
@@ -54,15 +54,27 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
     Ok(marker)
 }
 
-/// Extends `marker` if an earlier holder has extended `lease` beyond it, and returns whether it did.
-/// This follows the adoption's renewal, because on etcd that restarts the whole extension.
+/// Extends `marker` if an earlier holder has extended `lease` beyond it, and returns whether the
+/// lease may still exist. This follows the adoption's renewal, because on etcd that restarts the
+/// whole extension.
 pub(super) async fn cover_remaining(marker: &Caller, lease: &Lease) -> Result<bool> {
-    let left = remaining(&marker.driver, lease).await.unwrap_or_default();
-    let is_longer = left > lease.ttl.get() * 4 / 3;
-    if is_longer {
+    let ttl = lease.ttl.get();
+    // The lease runs down meanwhile.
+    let left = remaining(&marker.driver, lease, ttl / 4).await;
+    if let Some(left) = left.ok().filter(|it| *it > ttl * 4 / 3) {
         outlast(marker, &lease.name, left).await?;
     }
-    Ok(is_longer)
+    check(marker).map(|()| left.is_ok())
+}
+
+/// Fails if the client has ended, or if `marker` is lost. After a pause, another guard may have
+/// taken it and adopted the lease.
+pub(super) fn check(marker: &Caller) -> Result<()> {
+    marker.driver.check_usable()?;
+    marker.apply(Event::Check).map_err(|_| {
+        let reason = "the adoption has lost its marker, so another guard may have the lease";
+        Error::new(ErrorKind::Unavailable, reason)
+    })
 }
 
 /// If `guard` was adopted, makes its marker outlast an extension to `ttl`.
@@ -75,12 +87,11 @@ pub(crate) async fn cover(guard: &Caller, ttl: Ttl) -> Result<()> {
     outlast(&marker, &guard.name, ttl.get()).await
 }
 
-/// The time that `lease` has left, or how it has ended. If the read fails, as it does while a Redis
-/// slot migrates, this assumes the longest possible time.
-async fn remaining(driver: &Driver, lease: &Lease) -> Result<Duration, Loss> {
+/// The time that `lease` has left, or how it has ended. If the read exceeds `limit` or fails, as it
+/// does while a Redis slot migrates, this assumes the longest possible time.
+async fn remaining(driver: &Driver, lease: &Lease, limit: Duration) -> Result<Duration, Loss> {
     let shared = &driver.shared;
-    // The lease runs down meanwhile.
-    let limit = shared.settings.call_timeout.min(lease.ttl.get() / 4);
+    let limit = limit.min(shared.settings.call_timeout);
     let until = shared.clock.now().after(limit);
     let status = shared.timeout(until, "the adoption", shared.inspect(&lease.name));
     let Ok(Status { holders, .. }) = status.await else {

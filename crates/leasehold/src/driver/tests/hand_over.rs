@@ -132,6 +132,26 @@ async fn an_adoption_that_loses_its_marker_gives_no_second_guard() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_adoption_s_slow_read_costs_no_validity_and_its_answer_counts() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let adopter = Client::new(shaky.clone()).expect("a runtime is there");
+    (0..9).for_each(|_| shaky.plan(Call::Inspect, InjectedFault::Late(4 * SECOND)));
+    let guard = adopter.adopt(lease).await.expect("held");
+    assert!(guard.remaining() > 28 * SECOND, "{:?}", guard.remaining());
+
+    let lease = guard.into_lease().await.expect("handed over");
+    shaky.recover();
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
+    let lose = async {
+        tokio::time::sleep(SECOND / 2).await;
+        memory.lose("job");
+    };
+    let (late, ()) = tokio::join!(biased; adopter.adopt(lease), lose);
+    assert_eq!(late.expect_err("it is gone").kind(), ErrorKind::Lost);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_adoption_s_marker_is_not_listed_and_ends_with_a_shutdown() {
     let memory = Memory::new();
     let (lease, adopter) = (lease(&memory).await, client(&memory));
