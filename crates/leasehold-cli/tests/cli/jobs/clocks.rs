@@ -255,7 +255,7 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
         "by('sums').textContent.includes('Locks: 0 held, 1 more by running jobs') \
          && by('jobs').rows.length === 2",
     );
-    browser.wait_for("by('none').textContent.includes('other than those of the jobs')");
+    browser.wait_for("by('none').textContent.includes('other than those of jobs')");
     let is_whole =
         "[...by('jobs').querySelectorAll('button')].every(it => it.scrollWidth <= it.clientWidth)";
     assert_eq!(browser.run(is_whole), true);
