@@ -22,8 +22,8 @@ const PHASE: Duration = Duration::from_millis(200);
 const TTL: Duration = Duration::from_secs(12);
 
 /// The first ends before any heartbeat. The second outlasts whatever the waiter prepared when it
-/// joined the queue.
-const WAITS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+/// joined the queue. Neither ends on a whole second, when a PostgreSQL holder pings.
+const WAITS: [Duration; 2] = [Duration::from_millis(1100), Duration::from_millis(16_500)];
 
 on_deployments! {
     #[ignore = "deep: it waits for longer than a TTL"]
