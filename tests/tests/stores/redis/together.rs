@@ -121,6 +121,11 @@ async fn who_leaves_before_the_answer_can_give_back_what_it_may_have() {
     /// With it a release asks for all at once, and nothing it waits for comes before.
     const MIN_HOLD: Option<Duration> = Some(Duration::from_millis(1));
     let (server, peer) = start().await;
+    // A release whose script the server lacks would be sent again, behind the batch.
+    let first = peer.request("warm-up");
+    peer.try_ask(&first).await.unwrap();
+    let released = peer.redis.release(&first.name, &first.owner, MIN_HOLD);
+    released.await.unwrap();
     let requests = requests(&peer);
     let begun: Vec<_> = requests.iter().map(|it| begin(peer.try_ask(it))).collect();
     drop(begun);

@@ -18,12 +18,15 @@ use super::{
     replicated::{Mariadb, Postgres, Replicated},
 };
 use crate::{
-    common::{ACTOR, SOON, connect_with_defaults, retry, until},
+    common::{ACTOR, connect_with_defaults, retry, until},
     redis::rollbacks::check_history,
 };
 
 /// No renewal is due while a test runs.
 const LONG: Duration = Duration::from_secs(3600);
+
+/// Too early for PostgreSQL's heartbeat, which would notice a new server too.
+const AT_ONCE: Duration = Duration::from_secs(15);
 
 /// A standby must have some names free, and a hold must outlast a failover.
 const WORKLOAD: Workload = Workload {
@@ -114,7 +117,7 @@ async fn lose_to_a_rival<S: Replicated>(mut servers: S) {
     let guard = hold(&client, "x").await;
     let next = hold(&connect_with_defaults(&standby).await, "x").await;
     servers.fail_over();
-    timeout(SOON, guard.lost()).await.expect("it is told");
+    timeout(AT_ONCE, guard.lost()).await.expect("it is told");
     assert!(next.fencing_token() > guard.fencing_token());
     next.release().await.unwrap();
 }
@@ -126,7 +129,8 @@ async fn follow_a_switchover<S: Replicated>(mut servers: S) {
     let guard = lock.acquire().await.unwrap();
     let deadline = guard.deadline();
     servers.switch_over().await;
-    until("it renews", async || guard.deadline() > deadline).await;
+    let renewed = until("it renews", async || guard.deadline() > deadline);
+    timeout(AT_ONCE, renewed).await.expect("it notices");
     guard.release().await.unwrap();
 }
 

@@ -430,6 +430,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_claim_that_is_sent_in_a_grace_period_is_past_its_deadline() {
+        let now = Instant::from_nanos(1);
+        let sequence = Sequence {
+            clocks: Some((1000, now)),
+            ..Sequence::default()
+        };
+        sequence.bounds.epoch.observe(1, Some(0), now);
+        let later = now.after(GracePeriod::LENGTH * 2);
+        assert_eq!(sequence.deadline(later, now), 0);
+        assert!(sequence.deadline(later, later) > 1000);
+    }
+
+    #[test]
     fn a_late_reply_begins_no_grace_period() {
         let (minute, second) = (Duration::from_secs(60), Duration::from_secs(1));
         assert!(check_fresh(Some(100_000), minute).is_err_and(|it| it.is_transient()));

@@ -202,9 +202,11 @@ pub(super) async fn stale_lease(world: &World) {
     let guard = other.rw_lock("a").write().await.unwrap();
     let lease = guard.into_lease().await.unwrap();
     let guard = adopter.adopt(lease.clone()).await.unwrap();
-    let _reader = guard.downgrade().await.unwrap();
+    // The adopter's marker would keep the old lease out by itself.
+    let reader = guard.downgrade().await.unwrap();
+    reader.into_lease().await.unwrap();
     world.begin_faults();
-    other.call(other.adopt(lease)).await;
+    assert!(other.call(other.adopt(lease)).await.is_none());
 }
 
 pub(super) async fn min_hold(world: &World) {
