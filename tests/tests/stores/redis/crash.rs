@@ -261,10 +261,13 @@ async fn no_waiter_is_served_in_a_grace_period() {
     );
     let channel = format!("lock:~push:{}", waiter.client());
     assert_eq!(server.cli(&["PUBLISH", &channel, &news]), "1");
-    let owner = guards[1].owner().as_str();
-    assert!(client.force_release("forced", owner).await.unwrap());
+    let owner = guards[1].owner().as_str().to_owned();
+    assert!(client.force_release("forced", &owner).await.unwrap());
     guards.remove(0).release().await.unwrap();
-    assert_eq!(server.cli(&["EXISTS", "lock:released", "lock:forced"]), "0");
+    assert_eq!(server.cli(&["EXISTS", "lock:released"]), "0");
+    // A reclaim in flight restores the lock until its holder hears of the force-release.
+    let forced = server.cli(&["GET", "lock:forced"]);
+    assert!(forced == "(nil)" || forced.starts_with(&owner), "{forced}");
     let pushed = waiters.pop().unwrap();
     for waiter in waiters {
         drop(timeout(SOON, waiter).await.unwrap().unwrap());
