@@ -12,7 +12,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use nix::{time::clock_getcpuclockid, unistd::Pid};
 
 use super::{cli, rust, scenes::Scene};
 use crate::{java, packages};
@@ -139,7 +138,13 @@ impl Drop for Worker {
 }
 
 /// What all threads of a process have used so far.
+#[cfg(target_os = "linux")]
 pub(super) fn cpu_time(process: u32) -> Result<Duration> {
-    let clock = clock_getcpuclockid(Pid::from_raw(process.try_into()?))?;
-    Ok(clock.now()?.into())
+    let process = nix::unistd::Pid::from_raw(process.try_into()?);
+    Ok(nix::time::clock_getcpuclockid(process)?.now()?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn cpu_time(_: u32) -> Result<Duration> {
+    bail!("the benchmark needs Linux")
 }
