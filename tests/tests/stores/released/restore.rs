@@ -83,7 +83,11 @@ pub(super) async fn postgres(url: &str, format: &str) {
 
 pub(super) async fn mysql(url: &str, format: &str) {
     let mut connection = MySqlConnection::connect(url).await.unwrap();
+    // The dumps are from MariaDB, whose identity has no UUID.
+    let uuid = sqlx::query_scalar("SELECT @@server_uuid").fetch_one(&mut connection);
+    let uuid: String = uuid.await.unwrap_or_else(|_| "-".into());
     for statement in records(format).concat() {
+        let statement = statement.replace("'server 1 - ", &format!("'server 1 {uuid} "));
         connection.execute(AssertSqlSafe(statement)).await.unwrap();
     }
 }
