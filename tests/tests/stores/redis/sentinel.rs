@@ -186,16 +186,19 @@ async fn a_holder_stops_once_neither_sentinels_nor_replicas_confirm_its_primary(
         until(async || client.clock().now(), |now| *now > deadline).await;
         guard.check().unwrap();
     };
-    let cut_off = |replica| {
+    let cut_off = async |replica| {
         set.server(replica).cli(&["REPLICAOF", "NO", "ONE"]);
+        // A child that rewrites the append-only file can keep the link open.
+        let left = format!("connected_slaves:{}", replica - 1);
+        until(async || primary.cli(&["INFO"]), |it| it.contains(&left)).await;
         set.server(replica).pause();
     };
-    cut_off(2);
+    cut_off(2).await;
     outlasts_its_deadline().await;
     set.pause_sentinel(0);
     outlasts_its_deadline().await;
     cycle(&client.lock("b")).await;
-    cut_off(1);
+    cut_off(1).await;
     let loss = tokio::time::timeout(ttl * 5, guard.lost()).await;
     assert_eq!(loss, Ok(leasehold::Loss::Expired));
     let error = client.lock("c").try_acquire().await.unwrap_err();
