@@ -28,6 +28,7 @@ mod kubernetes;
 mod mysql;
 mod network;
 mod open_loop;
+mod os;
 mod overload;
 mod packages;
 mod postgres;

@@ -11,9 +11,9 @@ use leasehold_testkit::deployments::Kind;
 use super::{
     scenes::{Crowd, Growth, Scene},
     store::Store,
-    worker::{self, Interface, Worker},
+    worker::{Interface, Worker},
 };
-use crate::figures::rounded;
+use crate::{figures::rounded, os};
 
 pub(super) const HEADER: &str = "| Call | Size | Expected | Store | Interface | Requests | KB \
     | Client's CPU, ms | Store's CPU, ms | Peak memory, MiB | Excess |\n\
@@ -47,7 +47,7 @@ impl Cost {
 
     fn of_round(worker: &mut Worker, store: &Store) -> Result<[f64; 4]> {
         let servers = store.processes(worker.id()).into_iter();
-        let servers = Vec::from_iter(servers.map(|it| (it, worker::cpu_time(it))));
+        let servers = Vec::from_iter(servers.map(|it| (it, os::cpu_time(it))));
         let (requests, bytes, client) = (store.requests(), store.bytes(), worker.cpu_time()?);
         let (began, mut calls) = (Instant::now(), 0);
         while calls == 0 || calls < CALLS && began.elapsed() < ROUND {
@@ -55,8 +55,7 @@ impl Cost {
             calls += 1;
         }
         let client = worker.cpu_time()?.saturating_sub(client);
-        let used =
-            |(id, before): (_, Result<_>)| worker::cpu_time(id).ok()?.checked_sub(before.ok()?);
+        let used = |(id, before): (_, Result<_>)| os::cpu_time(id).ok()?.checked_sub(before.ok()?);
         let servers: Duration = servers.into_iter().filter_map(used).sum();
         let calls = f64::from(calls);
         Ok([

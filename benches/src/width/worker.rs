@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{cli, rust, scenes::Scene};
-use crate::{java, packages};
+use crate::{java, os, packages};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Interface {
@@ -114,7 +114,7 @@ impl Worker {
     pub(super) fn cpu_time(&self) -> Result<Duration> {
         match self.commands {
             Some((time, _)) => Ok(time),
-            None => cpu_time(self.id()),
+            None => os::cpu_time(self.id()),
         }
     }
 
@@ -135,16 +135,4 @@ impl Drop for Worker {
     fn drop(&mut self) {
         let _ = self.process.wait();
     }
-}
-
-/// What all threads of a process have used so far.
-#[cfg(target_os = "linux")]
-pub(super) fn cpu_time(process: u32) -> Result<Duration> {
-    let process = nix::unistd::Pid::from_raw(process.try_into()?);
-    Ok(nix::time::clock_getcpuclockid(process)?.now()?.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn cpu_time(_: u32) -> Result<Duration> {
-    bail!("the benchmark needs Linux")
 }

@@ -22,7 +22,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 
 fn is_exempt(path: &str) -> bool {
     match path.splitn(3, '/').collect::<Vec<_>>()[..] {
-        ["crates" | "bindings", _, "build.rs" | "src/os.rs"] => true,
+        ["crates" | "bindings", _, "build.rs" | "src/os.rs"] | ["benches", "src", "os.rs"] => true,
         ["crates" | "bindings", _, within] => within.starts_with("src/os/"),
         _ => path == file!(),
     }
