@@ -165,6 +165,8 @@ fn postgres_with_tls_and_scram() {
 #[test]
 #[ignore = "deep: starts a server"]
 fn mysql() {
+    let is_mariadb = std::env::var_os("LEASEHOLD_MYSQL").is_none();
+    leasehold_testkit::platform::require_that(is_mariadb, "MariaDB, whose counts are documented");
     let server = MariadbServer::start();
     let network = Network::to([server.address()]);
     check("MariaDB", &network, &server.url_at(network.address(0)));
