@@ -88,12 +88,11 @@ record Call<T extends @Nullable Object>(
     void register(Runnable onFinished) {
       Dispatcher.register(handle, onFinished);
       var unused =
-          end.exceptionally(
-              failure -> {
-                cancel();
-                onFinished.run();
-                return false;
-              });
+          end.exceptionally(failure -> {
+            cancel();
+            onFinished.run();
+            return false;
+          });
       announce.accept(end);
     }
 

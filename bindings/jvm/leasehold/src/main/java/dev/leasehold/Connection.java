@@ -108,20 +108,19 @@ final class Connection {
     CompletableFuture<List<String>> drained =
         report(names -> names.list(Json::text), "drain", options).future(Threads.POOL);
     var unused =
-        drained.whenComplete(
-            (held, failure) -> {
-              // It also closes if the store does not confirm the last releases.
-              boolean isClosed =
-                  failure == null
-                      ? held.isEmpty()
-                      : failure instanceof StoreUnavailableException
-                          || failure instanceof ClientClosedException;
-              if (isClosed) {
-                finish(result, failure, () -> result.complete(List.of()));
-              } else {
-                Futures.settle(result, held, failure);
-              }
-            });
+        drained.whenComplete((held, failure) -> {
+          // It also closes if the store does not confirm the last releases.
+          boolean isClosed =
+              failure == null
+                  ? held.isEmpty()
+                  : failure instanceof StoreUnavailableException
+                      || failure instanceof ClientClosedException;
+          if (isClosed) {
+            finish(result, failure, () -> result.complete(List.of()));
+          } else {
+            Futures.settle(result, held, failure);
+          }
+        });
     return Futures.cancelling(drained, result);
   }
 
@@ -129,18 +128,17 @@ final class Connection {
   private void finish(CompletableFuture<?> result, @Nullable Throwable failure, Runnable succeed) {
     handle.close();
     // Not `orTimeout`, whose thread never ends and would keep this class's loader alive.
-    Threads.POOL.execute(
-        () -> {
-          try {
-            lastEvent.get(1, SECONDS);
-          } catch (ExecutionException | InterruptedException | TimeoutException late) {
-            // The client is closed all the same.
-          }
-          if (failure == null || failure instanceof ClientClosedException) {
-            succeed.run();
-          } else {
-            result.completeExceptionally(failure);
-          }
-        });
+    Threads.POOL.execute(() -> {
+      try {
+        lastEvent.get(1, SECONDS);
+      } catch (ExecutionException | InterruptedException | TimeoutException late) {
+        // The client is closed all the same.
+      }
+      if (failure == null || failure instanceof ClientClosedException) {
+        succeed.run();
+      } else {
+        result.completeExceptionally(failure);
+      }
+    });
   }
 }

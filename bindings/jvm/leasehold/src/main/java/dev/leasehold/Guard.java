@@ -265,12 +265,11 @@ public final class Guard implements AutoCloseable {
     var unused =
         watch()
             .future(Threads.POOL)
-            .whenComplete(
-                (nothing, failure) -> {
-                  if (failure instanceof LockLostException lost && isLoss(lost)) {
-                    executor.execute(() -> guarded.accept(lost));
-                  }
-                });
+            .whenComplete((nothing, failure) -> {
+              if (failure instanceof LockLostException lost && isLoss(lost)) {
+                executor.execute(() -> guarded.accept(lost));
+              }
+            });
   }
 
   private synchronized Optional<Call<@Nullable Void>> startRelease(Ending ending) {

@@ -67,16 +67,15 @@ final class Holds {
   private void watch() {
     do {
       LockSupport.parkNanos(WATCH_INTERVAL_NANOS);
-      holds.forEach(
-          (key, hold) -> {
-            if (!key.thread().isAlive() && remove(key, hold) && hold.guard.isHeld()) {
-              Logs.LOG.warn(
-                  "thread {} has ended without unlocking {}; the lock stays held until the client"
-                      + " is closed or the process exits",
-                  key.thread().getName(),
-                  key.names());
-            }
-          });
+      holds.forEach((key, hold) -> {
+        if (!key.thread().isAlive() && remove(key, hold) && hold.guard.isHeld()) {
+          Logs.LOG.warn(
+              "thread {} has ended without unlocking {}; the lock stays held until the client"
+                  + " is closed or the process exits",
+              key.thread().getName(),
+              key.names());
+        }
+      });
     } while (keepsWatching());
   }
 

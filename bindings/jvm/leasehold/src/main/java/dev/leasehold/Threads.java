@@ -34,13 +34,12 @@ final class Threads {
    */
   static Executor isolated(Executor executor) {
     return task ->
-        POOL.execute(
-            () -> {
-              try {
-                executor.execute(task);
-              } catch (RuntimeException rejected) {
-                task.run();
-              }
-            });
+        POOL.execute(() -> {
+          try {
+            executor.execute(task);
+          } catch (RuntimeException rejected) {
+            task.run();
+          }
+        });
   }
 }

@@ -123,11 +123,10 @@ class CancellationTest extends Fixture {
     Runnable delivery = tasks.take();
     result.whenComplete((value, cancelled) -> delivery.run());
     result.cancel(true);
-    until(
-        () -> {
-          Optional.ofNullable(tasks.poll()).ifPresent(Runnable::run);
-          return locks.inspect("a").holders().isEmpty();
-        });
+    until(() -> {
+      Optional.ofNullable(tasks.poll()).ifPresent(Runnable::run);
+      return locks.inspect("a").holders().isEmpty();
+    });
     assertThat(runs).hasValue(0);
   }
 
@@ -148,14 +147,13 @@ class CancellationTest extends Fixture {
     for (int round = 0; round < ROUNDS; round++) {
       Guard holder = locks.lock("a").acquire();
       var waiter =
-          new Task<>(
-              () -> {
-                try (Guard guard = locks.lock("a").acquire()) {
-                  return true;
-                } catch (InterruptedException interrupted) {
-                  return false;
-                }
-              });
+          new Task<>(() -> {
+            try (Guard guard = locks.lock("a").acquire()) {
+              return true;
+            } catch (InterruptedException interrupted) {
+              return false;
+            }
+          });
       while (waiter.thread.getState() != Thread.State.WAITING) {
         LockSupport.parkNanos(10_000);
       }

@@ -15,13 +15,12 @@ class EventsTest extends Fixture {
   void listenersReceiveEventsInOrderAndOneThatFailsIsLoggedOnce() throws Exception {
     var events = new CopyOnWriteArrayList<LockEvent>();
     Leasehold observed =
-        client(
-            it ->
-                it.listener(
-                        event -> {
-                          throw new AssertionError();
-                        })
-                    .listener(events::add));
+        client(it ->
+            it.listener(
+                    event -> {
+                      throw new AssertionError();
+                    })
+                .listener(events::add));
     Guard guard = observed.lock("a").acquire();
     observed.lock("a").tryAcquire();
     observed.close();
@@ -45,10 +44,9 @@ class EventsTest extends Fixture {
     Guard lost = observed.lock("invoices/2").acquire();
     observed.lock("invoices/2").tryAcquire();
     revoke("invoices/2");
-    until(
-        () ->
-            registry.find("leasehold.lost").tags("group", "invoices", "cause", "revoked").counter()
-                != null);
+    until(() ->
+        registry.find("leasehold.lost").tags("group", "invoices", "cause", "revoked").counter()
+            != null);
     assertThat(lost.isHeld()).isFalse();
     assertThat(registry.find("leasehold.wait").tag("group", "invoices").timers())
         .extracting(it -> it.getId().getTag("outcome"), it -> it.count())

@@ -42,18 +42,16 @@ class JavaLockTest extends Fixture {
   void lockKeepsItsPlaceAndTheInterruptFlag() throws Exception {
     lock.lock();
     var first =
-        new Task<>(
-            () -> {
-              lock.lock();
-              return Thread.interrupted();
-            });
+        new Task<>(() -> {
+          lock.lock();
+          return Thread.interrupted();
+        });
     untilWaiting("a", 1);
     var second =
-        new Task<>(
-            () -> {
-              lock.lockInterruptibly();
-              return true;
-            });
+        new Task<>(() -> {
+          lock.lockInterruptibly();
+          return true;
+        });
     untilWaiting("a", 2);
     first.thread.interrupt();
     lock.unlock();
@@ -149,19 +147,17 @@ class JavaLockTest extends Fixture {
     JavaLock impatient = client(it -> it.defaultWait(Duration.ZERO)).lock("a").asJavaLock();
     lock.lock();
     var first =
-        new Task<>(
-            () -> {
-              impatient.lock();
-              impatient.unlock();
-              return true;
-            });
+        new Task<>(() -> {
+          impatient.lock();
+          impatient.unlock();
+          return true;
+        });
     var second =
-        new Task<>(
-            () -> {
-              impatient.lockInterruptibly();
-              impatient.unlock();
-              return true;
-            });
+        new Task<>(() -> {
+          impatient.lockInterruptibly();
+          impatient.unlock();
+          return true;
+        });
     until(() -> locks.inspect("a").waiting() == 2 || first.isDone() || second.isDone());
     lock.unlock();
     assertThat(first.get() && second.get()).isTrue();

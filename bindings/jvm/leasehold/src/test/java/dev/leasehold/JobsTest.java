@@ -58,20 +58,16 @@ class JobsTest extends Fixture {
   @Test
   void aRunThatFailsOrIsInterruptedIsRecordedAndCanBeRetried() throws Exception {
     Job retried = job.withRetryFailed(true);
-    assertThatThrownBy(
-            () ->
-                retried.run(
-                    guard -> {
-                      throw new InterruptedException();
-                    }))
+    assertThatThrownBy(() ->
+            retried.run(guard -> {
+              throw new InterruptedException();
+            }))
         .isInstanceOf(InterruptedException.class);
     recordWith(JobRun.Outcome.TERMINATED);
-    assertThatThrownBy(
-            () ->
-                retried.run(
-                    guard -> {
-                      throw new IOException();
-                    }))
+    assertThatThrownBy(() ->
+            retried.run(guard -> {
+              throw new IOException();
+            }))
         .isInstanceOf(IOException.class);
     assertThat(recordWith(JobRun.Outcome.FAILED).failed()).isTrue();
     assertThat(
@@ -110,13 +106,11 @@ class JobsTest extends Fixture {
     var waiting = new AtomicReference<CompletableFuture<Optional<String>>>();
     daily(now.minus(ofMinutes(30)))
         .withTtl(ofHours(1))
-        .run(
-            guard -> {
-              waiting.set(daily.withWait(ofHours(1)).callAsync(it -> completedFuture("ran")));
-              assertThatThrownBy(() -> daily.run(Guard::check))
-                  .isInstanceOf(LockBusyException.class);
-              assertThat(daily.withSkipIfBusy(true).run(Guard::check)).isFalse();
-            });
+        .run(guard -> {
+          waiting.set(daily.withWait(ofHours(1)).callAsync(it -> completedFuture("ran")));
+          assertThatThrownBy(() -> daily.run(Guard::check)).isInstanceOf(LockBusyException.class);
+          assertThat(daily.withSkipIfBusy(true).run(Guard::check)).isFalse();
+        });
     assertThat(waiting.get().get()).contains("ran");
   }
 
@@ -160,13 +154,12 @@ class JobsTest extends Fixture {
     Logger logger = Logger.getLogger("dev.leasehold");
     Level before = logger.getLevel();
     logger.setLevel(Level.FINE);
-    logger.setFilter(
-        it -> {
-          if (it.getMessage().startsWith("lock \"report\": the job already started")) {
-            level.complete(it.getLevel());
-          }
-          return true;
-        });
+    logger.setFilter(it -> {
+      if (it.getMessage().startsWith("lock \"report\": the job already started")) {
+        level.complete(it.getLevel());
+      }
+      return true;
+    });
     try {
       job.run(Guard::check);
       job.run(Guard::check);

@@ -152,11 +152,10 @@ class LoadingTest {
     public static void main(String[] arguments) throws Exception {
       for (int i = 0; i < 10; i++) {
         WeakReference<ClassLoader> loader = deploy();
-        Fixture.until(
-            () -> {
-              System.gc();
-              return loader.refersTo(null);
-            });
+        Fixture.until(() -> {
+          System.gc();
+          return loader.refersTo(null);
+        });
       }
       long count =
           Files.readAllLines(Path.of("/proc/self/maps")).stream()

@@ -106,12 +106,10 @@ class LocksTest extends Fixture {
     LeaseholdLock lock = locks.lock("a");
     assertThat(lock.<Optional<Guard>, IOException>call(guard -> lock.tryAcquire())).isEmpty();
     var problem = new IOException("disk full");
-    assertThatThrownBy(
-            () ->
-                lock.run(
-                    guard -> {
-                      throw problem;
-                    }))
+    assertThatThrownBy(() ->
+            lock.run(guard -> {
+              throw problem;
+            }))
         .isSameAs(problem);
     assertThat(failure(lock.callAsync(guard -> CompletableFuture.failedFuture(problem))))
         .isSameAs(problem);
@@ -128,11 +126,10 @@ class LocksTest extends Fixture {
     CompletableFuture<String> result =
         locks
             .lock("a")
-            .callAsync(
-                guard -> {
-                  started.complete(guard);
-                  return stage;
-                });
+            .callAsync(guard -> {
+              started.complete(guard);
+              return stage;
+            });
     until(() -> stage.getNumberOfDependents() > 0);
     assertThat(locks.lock("a").tryAcquire()).isEmpty();
     stage.complete("sent");
@@ -154,11 +151,10 @@ class LocksTest extends Fixture {
   void aForgottenGuardWarnsAndStaysHeld() throws Exception {
     locks.lock("closed").acquire().close();
     locks.lock("forgotten").acquire();
-    until(
-        () -> {
-          System.gc();
-          return log.stream().anyMatch(it -> it.contains("[forgotten] was garbage-collected"));
-        });
+    until(() -> {
+      System.gc();
+      return log.stream().anyMatch(it -> it.contains("[forgotten] was garbage-collected"));
+    });
     assertThat(log).noneMatch(it -> it.contains("[closed]"));
     assertThat(locks.lock("forgotten").tryAcquire()).isEmpty();
   }

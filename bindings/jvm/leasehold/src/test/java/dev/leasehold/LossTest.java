@@ -48,24 +48,20 @@ class LossTest extends Fixture {
     var problem = new IOException("rejected");
     LeaseholdLock lock = locks.lock("a");
     assertThatThrownBy(() -> lock.run(this::lose)).isInstanceOf(LockLostException.class);
-    assertThatThrownBy(
-            () ->
-                lock.run(
-                    guard -> {
-                      lose(guard);
-                      throw problem;
-                    }))
+    assertThatThrownBy(() ->
+            lock.run(guard -> {
+              lose(guard);
+              throw problem;
+            }))
         .isInstanceOf(LockLostException.class)
         .cause()
         .isSameAs(problem);
     var stale = new LockLostException("stale", null, "a", Reason.TAKEN);
-    assertThatThrownBy(
-            () ->
-                lock.run(
-                    guard -> {
-                      lose(guard);
-                      throw stale;
-                    }))
+    assertThatThrownBy(() ->
+            lock.run(guard -> {
+              lose(guard);
+              throw stale;
+            }))
         .isSameAs(stale);
   }
 
@@ -76,13 +72,12 @@ class LossTest extends Fixture {
     CompletableFuture<String> result =
         locks
             .lock("a")
-            .callAsync(
-                guard -> {
-                  var stage = new CompletableFuture<String>();
-                  guard.onLost(lost -> stage.completeExceptionally(problem));
-                  started.countDown();
-                  return stage;
-                });
+            .callAsync(guard -> {
+              var stage = new CompletableFuture<String>();
+              guard.onLost(lost -> stage.completeExceptionally(problem));
+              started.countDown();
+              return stage;
+            });
     started.await();
     revoke("a");
     assertThat(failure(result)).isInstanceOf(LockLostException.class).cause().isSameAs(problem);
@@ -91,24 +86,20 @@ class LossTest extends Fixture {
   @Test
   void aLossInterruptsTheWorkOnRequestEvenIfTheExecutorIsStuck() {
     LeaseholdLock lock = client(it -> it.executor(task -> {})).lock("a").withInterruptOnLoss(true);
-    assertThatThrownBy(
-            () ->
-                lock.run(
-                    guard -> {
-                      locks.forceReleaseAsync("a", owner());
-                      Thread.sleep(60_000);
-                    }))
+    assertThatThrownBy(() ->
+            lock.run(guard -> {
+              locks.forceReleaseAsync("a", owner());
+              Thread.sleep(60_000);
+            }))
         .isInstanceOf(LockLostException.class)
         .hasCauseInstanceOf(InterruptedException.class);
-    assertThatThrownBy(
-            () ->
-                lock.run(
-                    guard -> {
-                      locks.forceReleaseAsync("a", owner());
-                      while (!Thread.currentThread().isInterrupted()) {
-                        LockSupport.park();
-                      }
-                    }))
+    assertThatThrownBy(() ->
+            lock.run(guard -> {
+              locks.forceReleaseAsync("a", owner());
+              while (!Thread.currentThread().isInterrupted()) {
+                LockSupport.park();
+              }
+            }))
         .isInstanceOf(LockLostException.class);
     assertThat(Thread.interrupted()).isFalse();
   }

@@ -32,15 +32,14 @@ class PasswordsTest extends Fixture {
     untilWaiting("a", 1);
     rotate(file, "second");
     command("CLIENT KILL USER " + user);
-    until(
-        () -> {
-          try {
-            guard.extend(ofMinutes(1));
-            return true;
-          } catch (StoreUnavailableException dropped) {
-            return false;
-          }
-        });
+    until(() -> {
+      try {
+        guard.extend(ofMinutes(1));
+        return true;
+      } catch (StoreUnavailableException dropped) {
+        return false;
+      }
+    });
     guard.close();
     waiter.get().close();
   }

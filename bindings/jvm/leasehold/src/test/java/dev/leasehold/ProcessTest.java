@@ -83,21 +83,19 @@ class ProcessTest extends Fixture {
       var finished = new Semaphore(0);
       Runtime.getRuntime()
           .addShutdownHook(
-              new Thread(
-                  () -> {
-                    System.out.println("shutting down");
-                    finished.acquireUninterruptibly();
-                  }));
+              new Thread(() -> {
+                System.out.println("shutting down");
+                finished.acquireUninterruptibly();
+              }));
       try {
         connect(arguments)
             .lock("a")
             .withTtl(TTL)
-            .run(
-                guard -> {
-                  System.out.println("acquired " + guard.fencingToken());
-                  System.in.read();
-                  System.out.println("held " + guard.isHeld());
-                });
+            .run(guard -> {
+              System.out.println("acquired " + guard.fencingToken());
+              System.in.read();
+              System.out.println("held " + guard.isHeld());
+            });
         System.out.println("released");
       } finally {
         finished.release();
@@ -139,11 +137,10 @@ class ProcessTest extends Fixture {
               counters[at] = before + 1;
             };
         results.add(
-            threads.submit(
-                () -> {
-                  lock.run(increment);
-                  return null;
-                }));
+            threads.submit(() -> {
+              lock.run(increment);
+              return null;
+            }));
       }
       // The carrier gets here only if no waiter occupies it.
       threads.submit(() -> gates.forEach(Guard::close)).get();
@@ -218,13 +215,12 @@ class ProcessTest extends Fixture {
         locks.election("c").observe(leader -> {});
       }
       Leasehold.builder("redis://app@db").password(() -> "unused").prefix("").build().close();
-      until(
-          () -> {
-            System.gc();
-            return Native.call(Native.LIBRARY, "handles").number() == 0
-                && Thread.getAllStackTraces().keySet().stream()
-                    .noneMatch(it -> it.getName().matches("leasehold-(worker|dispatcher)"));
-          });
+      until(() -> {
+        System.gc();
+        return Native.call(Native.LIBRARY, "handles").number() == 0
+            && Thread.getAllStackTraces().keySet().stream()
+                .noneMatch(it -> it.getName().matches("leasehold-(worker|dispatcher)"));
+      });
       System.out.println("clean");
     }
   }

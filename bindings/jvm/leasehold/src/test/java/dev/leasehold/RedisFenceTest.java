@@ -69,11 +69,10 @@ class RedisFenceTest extends Fixture {
   @Test
   void aCallThatTheClientResendsRunsOnce() {
     RedisFence resending =
-        new RedisFence(
-            (script, keys, arguments) -> {
-              jedis.eval(script, keys, arguments);
-              return jedis.eval(script, keys, arguments);
-            });
+        new RedisFence((script, keys, arguments) -> {
+          jedis.eval(script, keys, arguments);
+          return jedis.eval(script, keys, arguments);
+        });
     RedisClaim claim = resending.claim(key, 1);
     assertThat(claim.run(List.of("INCRBY", key, 10))).containsExactly(10L);
     assertThat(claim.run(List.of("INCRBY", key, 10))).containsExactly(20L);

@@ -60,11 +60,10 @@ public final class CriticalSection {
 
   private static List<WeakReference<CriticalSection>> open() {
     List<WeakReference<CriticalSection>> entered = ENTERED.get();
-    entered.removeIf(
-        reference -> {
-          CriticalSection it = reference.get();
-          return it == null || it.isOver;
-        });
+    entered.removeIf(reference -> {
+      CriticalSection it = reference.get();
+      return it == null || it.isOver;
+    });
     return entered;
   }
 }

@@ -46,11 +46,10 @@ class MysqlTest extends EveryDatabase {
     Connection second = open();
     deposit(first, Map.of("a", 1L));
     var waiter =
-        threads.submit(
-            () -> {
-              deposit(second, Map.of("a", 2L));
-              return null;
-            });
+        threads.submit(() -> {
+          deposit(second, Map.of("a", 2L));
+          return null;
+        });
     String waiting = "SELECT id FROM information_schema.processlist WHERE info LIKE 'INSERT INTO%'";
     until(() -> !sql(admin, waiting).isEmpty());
     first.commit();

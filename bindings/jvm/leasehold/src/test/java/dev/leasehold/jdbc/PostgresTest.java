@@ -117,15 +117,14 @@ class PostgresTest extends EveryDatabase {
     var server = URI.create(url().substring("jdbc:".length()));
     try (var relay = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
         var upstream = new Socket(server.getHost(), server.getPort())) {
-      threads.submit(
-          () -> {
-            try (Socket client = relay.accept()) {
-              var isAwaited = new AtomicBoolean();
-              threads.submit(() -> copy(client, upstream, () -> isAwaited.set(true)));
-              return copy(
-                  upstream, client, () -> roundTrips.addAndGet(isAwaited.getAndSet(false) ? 1 : 0));
-            }
-          });
+      threads.submit(() -> {
+        try (Socket client = relay.accept()) {
+          var isAwaited = new AtomicBoolean();
+          threads.submit(() -> copy(client, upstream, () -> isAwaited.set(true)));
+          return copy(
+              upstream, client, () -> roundTrips.addAndGet(isAwaited.getAndSet(false) ? 1 : 0));
+        }
+      });
       String url = url().replace(server.getAuthority(), "127.0.0.1:" + relay.getLocalPort());
       try (Connection db = DriverManager.getConnection(url);
           Guard guard = locks.lock("a").acquire()) {
@@ -161,11 +160,10 @@ class PostgresTest extends EveryDatabase {
       second.setAutoCommit(autoCommit);
       sql(second, "UPDATE accounts SET balance = 1");
       var creation =
-          threads.submit(
-              () -> {
-                Fences.createTable(second);
-                return true;
-              });
+          threads.submit(() -> {
+            Fences.createTable(second);
+            return true;
+          });
       until(() -> !sql(admin, "SELECT pid FROM pg_locks WHERE NOT granted").isEmpty());
       first.commit();
       creation.get();
