@@ -30,7 +30,7 @@ class NativeParts(BuildHookInterface[Any]):
             build_data["force_include"][parts["module"]] = f"leasehold/{name}"
         if parts["cli"]:
             build_data["shared_scripts"][parts["cli"]] = "leasehold"
-        build_data.update(pure_python=False, tag=f"cp311-abi3-{parts['platform']}")
+        build_data.update(pure_python=False, tag=f"cp315-abi3-{parts['platform']}")
 
 
 def compile_parts() -> dict[str, Any]:

@@ -215,11 +215,13 @@ class Deadline(Case, unittest.IsolatedAsyncioTestCase):
                 return guard.held
 
         steps = (leasehold.Guard.check, leasehold.Guard.release, leasehold.Guard.into_lease)
-        self.assertEqual(await asyncio.gather(*map(outlast, "abc", steps)), [True, False, False])
+        self.assertEqual(
+            await asyncio.gather(*map(outlast, "abc", steps, strict=True)), [True, False, False]
+        )
 
 
 class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
-    """On Python 3.11, the `wait_for` inside `redis.asyncio` can swallow a cancellation."""
+    """A loss can arrive at any step of a `redis.asyncio` call, which has timeouts of its own."""
 
     async def assert_loop_stops(self, start: Callable[..., Awaitable[None]]) -> None:
         client = redis.asyncio.from_url(REDIS, socket_timeout=TIMEOUT)
@@ -243,7 +245,7 @@ class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
                 await asyncio.sleep(0.05)
                 cleaned += 1
 
-        # Whether the cancellation is swallowed depends on when it arrives.
+        # Each round delivers the cancellation at another step.
         for turns in range(12):
             calls = cleaned = 0
             with self.assertRaises(Lost):

@@ -3,8 +3,6 @@
 Everything that depends on the operating system is here: descriptors, encodings and fork handlers.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextvars
 import itertools
@@ -18,15 +16,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any
+lazy import asyncio  # slow to import, so it is loaded only by async calls
 
 from . import _native
 from ._errors import Error, checked
 
-if TYPE_CHECKING:
-    import asyncio  # slow to import, so it is loaded only by async calls
-
-_Pending: TypeAlias = "dict[int, tuple[_native.Call, asyncio.Future[None]]]"
+type _Pending = dict[int, tuple[_native.Call, asyncio.Future[None]]]
 
 _STOP = 0  # the key that ends a relay thread
 _keys = itertools.count(_STOP + 1)
@@ -90,8 +86,6 @@ def _schedules(patcher: str, is_patched: str, module: str, green_thread: str) ->
 
 async def wait_async(call: _native.Call) -> Any:
     """Await the call. Cancelling the task or closing its loop cancels the call."""
-    import asyncio
-
     key = next(_keys)
     pending: _Pending = {}
     try:

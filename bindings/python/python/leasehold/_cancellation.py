@@ -1,9 +1,7 @@
 """A cancellation that is repeated if its task swallows it."""
 
-import sys
 import weakref
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 
@@ -30,8 +28,6 @@ class Cancellation:
         message = _messages.setdefault(id(self._task), _Message("the lock was lost"))
         self._sent = weakref.ref(message, self._on_swallowed)
         self._task.cancel(message)
-        if sys.version_info < (3, 12):
-            _follow(self._task)
 
     def _on_swallowed(self, _: object) -> None:
         with suppress(RuntimeError):  # the loop is closed
@@ -41,26 +37,3 @@ class Cancellation:
         if self._sent and not self._task.done():
             self._task.uncancel()
             self._send()
-
-
-def _follow(task: Any) -> None:
-    """Follow a cancellation to the tasks that get it, where `wait_for` of 3.11 may swallow it."""
-    coroutine = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
-        for value in frame.f_locals.values():
-            if type(value) is sys.modules["asyncio"].TaskGroup:
-                value._abort = partial(_abort, value)
-        coroutine = coroutine.cr_await
-    if hasattr(task._fut_waiter, "_fut_waiter"):
-        _follow(task._fut_waiter)
-    else:
-        # A task that was ready to run would keep the message after its next step.
-        task.get_loop().call_soon(setattr, task, "_cancel_message", None)
-
-
-def _abort(group: Any) -> None:
-    """`TaskGroup._abort`, which would cancel each child only once."""
-    group._aborting = True
-    for child in group._tasks:
-        if not child.done():
-            child.add_done_callback(Cancellation(child).stop)

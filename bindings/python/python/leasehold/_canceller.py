@@ -1,18 +1,11 @@
 """Cancels the task of an `async with` block when its lock is lost."""
 
-from __future__ import annotations
-
 import weakref
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 from ._cancellation import Cancellation
 from ._errors import Lost
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from ._guard import Guard
-
+lazy from ._guard import Guard
 
 # The tasks that a lost lock has cancelled in this turn of their loop.
 _just_cancelled: weakref.WeakSet[object] = weakref.WeakSet()
@@ -22,8 +15,6 @@ class Canceller:
     """Cancels the current task when a lock is lost, as `asyncio.timeout` does at its deadline."""
 
     def __init__(self, guard: Guard) -> None:
-        import asyncio
-
         if (task := asyncio.current_task()) is None:
             raise RuntimeError("`async with` on a lock must run inside an asyncio task")
         self._task = task
@@ -40,8 +31,6 @@ class Canceller:
         self._check_deadline(guard)
 
     async def _watch(self, guard: Guard) -> None:
-        import asyncio
-
         lost = await guard.wait_lost_async()
         if self._is_cancelling():
             await asyncio.sleep(0)  # the task receives that cancellation first
@@ -75,8 +64,6 @@ class Canceller:
 
     def stop(self, error: BaseException | None) -> Lost | None:
         """Stop watching. Return the loss if `error` is a cancellation that it alone caused."""
-        import asyncio
-
         self._watcher.cancel()
         if self._cancellation:
             self._cancellation.stop()

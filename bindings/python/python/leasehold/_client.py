@@ -6,11 +6,12 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from types import EllipsisType
 from typing import Any, Literal, Self, Unpack, overload
+lazy import asyncio
 
 from . import _native
 from ._calls import wait, wait_async
 from ._connection import Connection
-from ._decorator import F, Job, SkippingDecorator, locked
+from ._decorator import Job, SkippingDecorator, locked
 from ._election import Election
 from ._errors import checked
 from ._guard import Guard
@@ -59,7 +60,7 @@ class Client:
         return Lock(self._connection, "lock", (names,), options)
 
     @overload
-    def locked(
+    def locked[F: Callable[..., Any]](
         self, *names: str, skip_if_busy: Literal[False] = False, **options: Unpack[LockOptions]
     ) -> Callable[[F], F]: ...
     @overload
@@ -268,8 +269,6 @@ class Client:
 
     async def close_async(self) -> None:
         """See `close`."""
-        import asyncio
-
         if self._connection.is_redirected():
             return
         try:

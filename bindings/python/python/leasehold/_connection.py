@@ -7,20 +7,19 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
+lazy import inspect
+lazy import logging
 
 from . import _native
 from ._calls import is_exiting, lossy, select
 from ._errors import Error, checked
 from ._types import Event, encode
 
-if TYPE_CHECKING:
-    import logging
-
 _FLUSH_TIMEOUT = 1
 _MAX_PASSWORD_CALLS = 4
 
-test_stores: list["Connection"] = []
+test_stores: list[Connection] = []
 """The open stores of `leasehold.testing`. The last one receives the calls of every client."""
 
 
@@ -104,8 +103,6 @@ class Connection:
 
 
 def _check_function(function: object, must_be: str) -> None:
-    import inspect
-
     if not callable(function) or inspect.iscoroutinefunction(function):
         raise TypeError(f"{must_be} a plain function: it runs in a thread of its own")
 
@@ -115,15 +112,13 @@ def _environment() -> str:
     return lossy(text)
 
 
-def _logger() -> "logging.Logger":
-    import logging  # slow to import
-
+def _logger() -> logging.Logger:
     return logging.getLogger("leasehold")
 
 
 def _start(name: str, work: Callable[..., None], *args: object) -> threading.Thread:
     thread = threading.Thread(target=work, args=args, name=f"leasehold-{name}", daemon=True)
-    with suppress(RuntimeError):  # Python 3.12 starts no thread in an exit handler
+    with suppress(RuntimeError):  # the interpreter is finalizing, or has no thread left
         thread.start()
     return thread
 
@@ -135,7 +130,7 @@ def _read(feed: _native.Feed) -> Iterator[Any]:
             yield json.loads(text)
 
 
-def _forward_logs(feed: _native.Feed, logger: "logging.Logger") -> None:
+def _forward_logs(feed: _native.Feed, logger: logging.Logger) -> None:
     for batch in _read(feed):
         for record in batch:
             log = getattr(logger, "warning" if record["level"] == "warn" else record["level"])

@@ -10,23 +10,19 @@ from collections.abc import (
     Coroutine,
     Generator,
     Iterable,
-    Iterator,
 )
-from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
+from contextlib import AsyncContextDecorator, ContextDecorator
 from contextvars import ContextVar
 from itertools import starmap
 from string import Formatter
 from types import MethodType
-from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Protocol, cast, overload
 from weakref import WeakSet
+lazy import inspect
 
 from ._errors import Busy, Invalid
 from ._guard import Guard
 from ._lock import Lock
-
-P = ParamSpec("P")
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 _DEFERRED = (
     map,
@@ -65,7 +61,7 @@ class Job:
         self._lock, self._manual = lock, manual
         self._decorated: WeakSet[object] = WeakSet()
 
-    def run(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T | None:
+    def run[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T | None:
         """Call `work`, or return None if it is not due, has run, or is running elsewhere.
 
         Raises `Busy` if an earlier run still holds the lock.
@@ -75,7 +71,7 @@ class Job:
         guard = self._lock.try_acquire()
         return _run(guard, functools.partial(work, *args, **kwargs)) if guard else None
 
-    async def run_async(
+    async def run_async[**P, T](
         self, work: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T | None:
         """See `run`."""
@@ -83,7 +79,7 @@ class Job:
         guard = await self._lock.try_acquire_async()
         return await _run_async(guard, bound) if guard else None
 
-    def run_now(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def run_now[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call `work` by hand, even if the job is not due. It may be the decorated function.
 
         Raises `Busy` if another run holds the lock.
@@ -93,14 +89,14 @@ class Job:
         bound = functools.partial(self._undecorated(work), *args, **kwargs)
         return _run(self._manual().acquire(), bound)
 
-    async def run_now_async(
+    async def run_now_async[**P, T](
         self, work: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """See `run_now`."""
         bound = functools.partial(self._undecorated(work), *args, **kwargs)
         return await _run_async(await self._manual().acquire_async(), bound)
 
-    def _undecorated(self, work: F) -> F:
+    def _undecorated[F: Callable[..., Any]](self, work: F) -> F:
         function = getattr(work, "__func__", work)
         if not any(it is function for it in self._decorated):
             return work
@@ -108,11 +104,11 @@ class Job:
         return cast(F, inner if function is work else MethodType(inner, cast(Any, work).__self__))
 
     @overload
-    def __call__(
+    def __call__[**P, T](
         self, work: Callable[P, Coroutine[Any, Any, T]]
     ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
     @overload
-    def __call__(self, work: Callable[P, T]) -> Callable[P, T | None]: ...
+    def __call__[**P, T](self, work: Callable[P, T]) -> Callable[P, T | None]: ...
     def __call__(self, work: Callable[..., Any]) -> Callable[..., Any]:
         def run(*args: Any, **kwargs: Any) -> Any:
             return self.run(work, *args, **kwargs)
@@ -129,18 +125,16 @@ class SkippingDecorator(Protocol):
     """A decorator whose function returns None if its call is skipped."""
 
     @overload
-    def __call__(
+    def __call__[**P, T](
         self, work: Callable[P, Coroutine[Any, Any, T]], /
     ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
     @overload
-    def __call__(self, work: Callable[P, T], /) -> Callable[P, T | None]: ...
+    def __call__[**P, T](self, work: Callable[P, T], /) -> Callable[P, T | None]: ...
 
 
-def locked(
+def locked[F: Callable[..., Any]](
     work: F, templates: tuple[str, ...], make_lock: Callable[..., Lock], skip_if_busy: bool
 ) -> F:
-    import inspect
-
     is_async, signature = _is_async(work), inspect.signature(work)
     for template in templates:
         for _, field, _, _ in Formatter().parse(template):
@@ -180,8 +174,6 @@ def locked(
 
 def _is_async(work: object) -> bool:
     """Also refuses callables whose body would run after the release."""
-    import inspect
-
     is_generator = inspect.isgeneratorfunction(work) or inspect.isasyncgenfunction(work)
     if is_generator or isinstance(work, type) or not callable(work):
         raise TypeError(
@@ -191,18 +183,18 @@ def _is_async(work: object) -> bool:
     return inspect.iscoroutinefunction(work)
 
 
-def _run(guard: Guard, work: Callable[[], T]) -> T:
-    with guard, _as_current(guard):
+def _run[T](guard: Guard, work: Callable[[], T]) -> T:
+    with guard, _current.set(guard):
         return _finished(work())
 
 
-async def _run_async(guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
+async def _run_async[T](guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
     async with guard:
-        with _as_current(guard):
+        with _current.set(guard):
             return _finished(await work())
 
 
-def _finished(result: T) -> T:
+def _finished[T](result: T) -> T:
     """Refuses work that is still to come, also among the items of a collection."""
     asyncio, threads = sys.modules.get("asyncio"), sys.modules.get("concurrent.futures")
     futures = tuple(it.Future for it in (asyncio, threads) if it)
@@ -230,12 +222,3 @@ def _items(result: object) -> Iterable[Any]:
         if items := _COLLECTIONS.get(kind):
             return items(result)
     return [result]
-
-
-@contextmanager
-def _as_current(guard: Guard) -> Iterator[None]:
-    token = _current.set(guard)
-    try:
-        yield
-    finally:
-        _current.reset(token)

@@ -1,11 +1,8 @@
 """The exceptions. Their fields are plain instance attributes, so they can be pickled."""
 
 import json
-from typing import TypeVar
 
 from ._native import Failure
-
-T = TypeVar("T")
 
 
 class Error(Exception):
@@ -59,7 +56,7 @@ _CLASSES: dict[str, type[Error]] = {
 }
 
 
-def checked(result: T | Failure) -> T:
+def checked[T](result: T | Failure) -> T:
     """Raise the error that the native module has returned, if it is one."""
     if isinstance(result, Failure):
         raise _from_json(result.json())

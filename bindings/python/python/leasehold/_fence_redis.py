@@ -4,14 +4,14 @@ import hashlib
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._admit import ADMIT
 from ._errors import Invalid
 from ._fence_sql import stale, with_hint
 
-Word: TypeAlias = str | bytes | bytearray | memoryview | int | float
-Command: TypeAlias = Sequence[Word]
+Word = str | bytes | bytearray | memoryview | int | float  # `isinstance` refuses a `type` alias
+type Command = Sequence[Word]
 
 _SHA = hashlib.sha1(ADMIT, usedforsecurity=False).hexdigest()
 

@@ -2,14 +2,12 @@
 
 import re
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from ._errors import Error, Invalid, Lost
 
-E = TypeVar("E", bound=Error)
-
-Row: TypeAlias = tuple[Any, ...] | None
-Steps: TypeAlias = Generator[tuple[str, tuple[object, ...]], Row, None]
+type Row = tuple[Any, ...] | None
+type Steps = Generator[tuple[str, tuple[object, ...]], Row]
 """Yields statements with their parameters, and receives each one's first row or its exception."""
 
 
@@ -30,10 +28,10 @@ class Dialect(NamedTuple):
     seen: str
 
 
-InTransaction: TypeAlias = Callable[[], bool]
+type InTransaction = Callable[[], bool]
 """True if the driver knows that its next statement runs in a transaction. False proves nothing."""
 
-Plan: TypeAlias = Callable[[Dialect, InTransaction], Steps]
+type Plan = Callable[[Dialect, InTransaction], Steps]
 
 POSTGRES = Dialect(
     table="""\
@@ -259,7 +257,7 @@ def stale(name: str, token: int, seen: int) -> Stale:
     return with_hint(error, hint)
 
 
-def with_hint(error: E, hint: str) -> E:
+def with_hint[E: Error](error: E, hint: str) -> E:
     error.hint = hint
     error.add_note(f"hint: {hint}")
     return error

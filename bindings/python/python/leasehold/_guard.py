@@ -1,7 +1,5 @@
 """A held lock."""
 
-from __future__ import annotations
-
 import json
 import sys
 import warnings

@@ -172,5 +172,5 @@ def _has_older_snapshot(connection: Any, writes: Writes) -> bool:
 def is_autocommit(connection: Any) -> bool:
     try:
         return bool(connection.dialect.detect_autocommit_setting(connection.connection))
-    except (AttributeError, NotImplementedError):  # it is new in 2.0.43, and optional
+    except AttributeError, NotImplementedError:  # it is new in 2.0.43, and optional
         return bool(connection._is_autocommit_isolation())

@@ -27,7 +27,7 @@ _MAX_NESTING = 64
 class Use(NamedTuple):
     """What one transaction has done under one lock."""
 
-    abort: Callable[[Any, "Writes"], bool]
+    abort: Callable[[Any, Writes], bool]
     """If the transaction has unprotected changes, marks it for rollback and returns True."""
     user: object
     """The task or thread that used it last."""
@@ -43,7 +43,7 @@ class Writes:
 
     guard: _native.Guard | None
     is_open: bool
-    uses: "WeakKeyDictionary[Any, Use] | None"
+    uses: WeakKeyDictionary[Any, Use] | None
     earlier_error: BaseException | None
     """The exception that was being handled when the lock was taken."""
 

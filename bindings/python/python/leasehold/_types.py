@@ -5,9 +5,9 @@ import math
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 from os import PathLike
-from typing import Any, Literal, NamedTuple, TypeAlias, TypedDict
+from typing import Any, Literal, NamedTuple, TypedDict
 
-Duration: TypeAlias = float | timedelta | str
+type Duration = float | timedelta | str
 """Seconds, a timedelta, or a string with a unit such as "500ms"."""
 
 
