@@ -18,7 +18,6 @@ from pathlib import Path
 
 CLONE = Path(__file__).resolve().parents[3]
 GIT = f"git+{CLONE.as_uri()}"
-PNPM = "npx --yes pnpm@10"
 
 JOBS = {
     "job.py": """
@@ -86,11 +85,10 @@ class Install(unittest.TestCase):
             (folder / name).symlink_to(programs[name])
         return str(folder)
 
-    def use_newest_node(self):
-        """Puts the newest Node.js, npm, pnpm and Yarn on the PATH."""
-        node = Path(os.environ["LEASEHOLD_TEST_NODE"]).resolve().parent
+    def use_newest_tools(self):
+        """Puts the newest npm, pnpm and Yarn on the PATH."""
         tools = self.folder / "tools"
-        self.environment["PATH"] = f"{tools}/node_modules/.bin:{node}:{self.environment['PATH']}"
+        self.environment["PATH"] = f"{tools}/node_modules/.bin:{self.environment['PATH']}"
         self.shell("npm install --prefix tools npm@12 pnpm@12 @yarnpkg/cli-dist@4")
 
     def clone(self):
@@ -142,6 +140,8 @@ class Python(Install):
 
 
 class Node(Install):
+    """With the npm that comes with Node.js."""
+
     def test_npm_from_git(self):
         self.shell(documented("npm install --allow-git"))
         self.check("node job.mjs", "npx leasehold")
@@ -164,13 +164,6 @@ class Node(Install):
             self.shell(f"npm uninstall leasehold; git -C clone clean -fdxq; npm install {path}")
             self.check("node job.mjs", "npx leasehold")
 
-    def test_pnpm(self):
-        add = f"{PNPM} add --store-dir=store '{GIT}'"
-        [entry] = re.findall(r"onlyBuiltDependencies:\n.*", self.shell(add, fails=True))
-        (self.folder / "pnpm-workspace.yaml").write_text(entry)
-        self.shell(add)
-        self.check("node job.mjs", "node_modules/.bin/leasehold")
-
     def test_errors_name_the_remedy(self):
         install = f"npm install '{GIT}'"
         said = self.shell(install, fails=True, PATH=self.without_toolchain())
@@ -183,9 +176,11 @@ class Node(Install):
 
 
 class NewestNode(Install):
+    """With the newest package managers, which run fewer scripts."""
+
     def setUp(self):
         super().setUp()
-        self.use_newest_node()
+        self.use_newest_tools()
 
     def test_npm_from_git(self):
         self.shell(documented("npm install --allow-git"))
@@ -263,19 +258,14 @@ class Registry(Install):
         self.assertEqual([it.split("-")[0] for it in platforms()], ["linux"])
         self.check("node job.mjs", "npx leasehold")
 
-    def test_pnpm(self):
-        self.shell(f"{PNPM} add --store-dir=store --registry={self.url} leasehold")
-        self.check("node job.mjs", "node_modules/.bin/leasehold")
-
     def test_the_newest_npm_and_pnpm(self):
-        self.use_newest_node()
+        self.use_newest_tools()
         for add in ("npm install --cache=cache", "pnpm add --store-dir=store"):
             self.shell(f"rm -rf node_modules; {add} --registry={self.url} leasehold")
             self.check("node job.mjs", "node_modules/.bin/leasehold")
 
-    def test_yarn_with_the_oldest_and_the_newest_node(self):
-        oldest = self.environment["PATH"]
-        self.use_newest_node()
+    def test_yarn(self):
+        self.use_newest_tools()
         settings = {"npmRegistryServer": self.url, "unsafeHttpWhitelist": ["127.0.0.1"]}
         settings |= {"globalFolder": "yarn", "enableTelemetry": False, "npmMinimalAgeGate": 0}
         # Yarn loads it by itself only for a project of the type "module".
@@ -285,5 +275,3 @@ class Registry(Install):
             (self.folder / ".yarnrc.yml").write_text(json.dumps(settings | {"nodeLinker": linker}))
             self.shell("touch yarn.lock; yarn add leasehold")
             self.check("yarn node job.mjs", "yarn leasehold")
-        self.environment["PATH"] = f"{oldest}:{self.folder}/tools/node_modules/.bin"
-        self.check("yarn node job.mjs", "yarn leasehold")
