@@ -27,7 +27,7 @@
   </modules>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <!-- Where `cargo xtask` puts the native libraries, in a folder for each platform. -->
@@ -37,11 +37,11 @@
     <leasehold.scm/>
     <!-- JUnit tags. The deep tier passes -Dleasehold.skip=none. -->
     <leasehold.skip>deep</leasehold.skip>
-    <h2.version>2.5.252</h2.version>
-    <mariadb.version>3.5.11</mariadb.version>
-    <micrometer.version>1.18.0</micrometer.version>
+    <h2.version>2.6.260</h2.version>
+    <mariadb.version>4.0.0</mariadb.version>
+    <micrometer.version>1.18.1</micrometer.version>
     <postgresql.version>42.7.15</postgresql.version>
-    <shedlock.version>7.10.1</shedlock.version>
+    <shedlock.version>7.12.0</shedlock.version>
     <slf4j.version>2.0.20</slf4j.version>
   </properties>
 
@@ -66,7 +66,7 @@
     <dependency>
       <groupId>org.awaitility</groupId>
       <artifactId>awaitility</artifactId>
-      <version>4.4.0</version>
+      <version>4.4.1</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -87,7 +87,7 @@
         <plugin><artifactId>maven-install-plugin</artifactId><version>3.2.0</version></plugin>
         <plugin><artifactId>maven-jar-plugin</artifactId><version>3.5.1</version></plugin>
         <plugin><artifactId>maven-resources-plugin</artifactId><version>3.5.0</version></plugin>
-        <plugin><artifactId>maven-source-plugin</artifactId><version>3.4.0</version></plugin>
+        <plugin><artifactId>maven-source-plugin</artifactId><version>3.5.0</version></plugin>
         <plugin>
           <artifactId>maven-compiler-plugin</artifactId>
           <version>3.16.0</version>
@@ -103,7 +103,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.7.0</version>
           <configuration>
             <argLine>-Xcheck:jni --enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1</argLine>
             <excludedGroups>${leasehold.skip}</excludedGroups>
@@ -125,15 +125,28 @@
         <plugin>
           <groupId>com.diffplug.spotless</groupId>
           <artifactId>spotless-maven-plugin</artifactId>
-          <version>3.11.0</version>
+          <version>3.12.0</version>
           <configuration>
             <java>
-              <googleJavaFormat><version>1.28.0</version></googleJavaFormat>
+              <googleJavaFormat><version>2.0.0</version></googleJavaFormat>
             </java>
           </configuration>
         </plugin>
       </plugins>
     </pluginManagement>
+    <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <configuration>
+          <rules>
+            <requireJavaVersion><version>${maven.compiler.release}</version></requireJavaVersion>
+            <requireMavenVersion><version>3.10</version></requireMavenVersion>
+          </rules>
+        </configuration>
+        <executions><execution><goals><goal>enforce</goal></goals></execution></executions>
+      </plugin>
+    </plugins>
   </build>
 
   <profiles>
@@ -156,8 +169,7 @@
                 <path>
                   <groupId>com.google.errorprone</groupId>
                   <artifactId>error_prone_core</artifactId>
-                  <!-- The last version that runs on JDK 17. -->
-                  <version>2.42.0</version>
+                  <version>2.54.0</version>
                 </path>
                 <path>
                   <groupId>com.uber.nullaway</groupId>
@@ -182,7 +194,7 @@
           <plugin>
             <groupId>org.codehaus.mojo</groupId>
             <artifactId>flatten-maven-plugin</artifactId>
-            <version>1.8.0</version>
+            <version>1.10.2</version>
             <configuration>
               <flattenMode>oss</flattenMode>
               <outputDirectory>${project.build.directory}</outputDirectory>

@@ -5,7 +5,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>com.example</groupId>
@@ -13,6 +13,8 @@
   <version>1</version>
 
   <properties>
+    <!-- Spring Boot's parent also makes it Kotlin's target. -->
+    <java.version>25</java.version>
     <start-class>Shop</start-class>
     <!-- The compiler's daemon would outlive the test. -->
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
@@ -59,6 +61,16 @@
             <version>${kotlin.version}</version>
           </dependency>
         </dependencies>
+      </plugin>
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <configuration>
+          <archive>
+            <manifestEntries>
+              <Enable-Native-Access>ALL-UNNAMED</Enable-Native-Access>
+            </manifestEntries>
+          </archive>
+        </configuration>
       </plugin>
       <plugin>
         <groupId>org.springframework.boot</groupId>

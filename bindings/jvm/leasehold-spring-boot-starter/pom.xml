@@ -10,10 +10,10 @@
   <name>Leasehold for Spring Boot</name>
 
   <properties>
-    <boot.version>4.2.0</boot.version>
+    <boot.version>4.2.1</boot.version>
     <boot3.version>3.5.16</boot3.version>
-    <integration.version>7.2.0</integration.version>
-    <spring.version>7.1.0</spring.version>
+    <integration.version>7.2.1</integration.version>
+    <spring.version>7.1.1</spring.version>
   </properties>
 
   <dependencies>
@@ -62,7 +62,7 @@
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
-      <version>2.21</version>
+      <version>2.23</version>
       <scope>provided</scope>
     </dependency>
     <!-- Spring Boot 3 has its health indicators here. -->
@@ -129,7 +129,7 @@
     <dependency>
       <groupId>org.mockito</groupId>
       <artifactId>mockito-core</artifactId>
-      <version>5.20.0</version>
+      <version>5.25.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

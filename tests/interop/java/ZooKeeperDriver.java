@@ -64,13 +64,10 @@ class ZooKeeperDriver {
   }
 
   private InterProcessLock lock(String library, String path) {
-    switch (library) {
-      case "read":
-        return new InterProcessReadWriteLock(client, path).readLock();
-      case "write":
-        return new InterProcessReadWriteLock(client, path).writeLock();
-      default:
-        return new InterProcessMutex(client, path);
-    }
+    return switch (library) {
+      case "read" -> new InterProcessReadWriteLock(client, path).readLock();
+      case "write" -> new InterProcessReadWriteLock(client, path).writeLock();
+      default -> new InterProcessMutex(client, path);
+    };
   }
 }

@@ -25,7 +25,7 @@ record Call<T extends @Nullable Object>(
   }
 
   static Call<@Nullable Void> withoutResult(Supplier<Json> start) {
-    return new Call<@Nullable Void>(start, nothing -> null);
+    return new Call<@Nullable Void>(start, _ -> null);
   }
 
   T await() throws InterruptedException {
@@ -87,7 +87,7 @@ record Call<T extends @Nullable Object>(
     /** {@code onFinished} can run twice, if the call finishes while an observer ends it. */
     void register(Runnable onFinished) {
       Dispatcher.register(handle, onFinished);
-      var unused =
+      var _ =
           end.exceptionally(failure -> {
             cancel();
             onFinished.run();

@@ -39,7 +39,7 @@ final class CallFuture<T extends @Nullable Object> extends CompletableFuture<T> 
   /** Starts {@code work} unless it is too late. Ending this future does not stop it after that. */
   void follow(Supplier<CompletionStage<T>> work) {
     if (isDecided.compareAndSet(false, true)) {
-      var unused =
+      var _ =
           completedFuture(work)
               .thenCompose(Supplier::get)
               .whenComplete((value, failure) -> Futures.settle(this, value, failure));

@@ -90,11 +90,10 @@ final class Connection {
 
   CompletableFuture<@Nullable Void> disconnect() {
     var result = new CompletableFuture<@Nullable Void>();
-    var unused =
+    var _ =
         Call.withoutResult(() -> handle.call("close"))
             .future(Threads.POOL)
-            .whenComplete(
-                (nothing, failure) -> finish(result, failure, () -> result.complete(null)));
+            .whenComplete((_, failure) -> finish(result, failure, () -> result.complete(null)));
     return result;
   }
 
@@ -107,7 +106,7 @@ final class Connection {
     var result = new CompletableFuture<List<String>>();
     CompletableFuture<List<String>> drained =
         report(names -> names.list(Json::text), "drain", options).future(Threads.POOL);
-    var unused =
+    var _ =
         drained.whenComplete((held, failure) -> {
           // It also closes if the store does not confirm the last releases.
           boolean isClosed =

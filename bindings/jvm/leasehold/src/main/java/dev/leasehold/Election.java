@@ -14,7 +14,7 @@ public final class Election {
   Election(Connection connection, String name) {
     this.connection = connection;
     this.name = name;
-    var unused = candidate(""); // validates the name
+    var _ = candidate(""); // validates the name
   }
 
   /**

@@ -23,7 +23,7 @@ final class Feed {
   static CompletableFuture<@Nullable Void> forward(
       long handle, Executor executor, Consumer<Json> consumer) {
     var feed = new Feed(handle, executor, consumer);
-    var unused = feed.ended.whenComplete((nothing, failure) -> feed.stop());
+    var _ = feed.ended.whenComplete((_, _) -> feed.stop());
     feed.read();
     return feed.ended;
   }
@@ -35,7 +35,7 @@ final class Feed {
     if (ended.isDone()) {
       stop();
     }
-    var unused = next.whenCompleteAsync(this::accept, executor);
+    var _ = next.whenCompleteAsync(this::accept, executor);
   }
 
   private void accept(@Nullable Json item, @Nullable Throwable failure) {

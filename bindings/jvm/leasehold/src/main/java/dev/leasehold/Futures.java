@@ -12,7 +12,7 @@ final class Futures {
   /** Returns {@code result}, whose end in any way now cancels {@code source}. */
   static <T extends @Nullable Object> CompletableFuture<T> cancelling(
       CompletableFuture<?> source, CompletableFuture<T> result) {
-    var unused = result.whenComplete((value, failure) -> source.cancel(false));
+    var _ = result.whenComplete((_, _) -> source.cancel(false));
     return result;
   }
 

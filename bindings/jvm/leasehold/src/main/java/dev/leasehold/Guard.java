@@ -204,7 +204,7 @@ public final class Guard implements AutoCloseable {
       return handOver().await();
     } catch (InterruptedException interrupted) {
       // The interrupt may have come before the hand-over began.
-      var unused = releaseAsync(Ending.INTERRUPTED);
+      var _ = releaseAsync(Ending.INTERRUPTED);
       throw interrupted;
     }
   }
@@ -262,10 +262,10 @@ public final class Guard implements AutoCloseable {
 
   void onLost(Executor executor, Consumer<? super LockLostException> listener) {
     Consumer<LockLostException> guarded = Logs.guarded(listener);
-    var unused =
+    var _ =
         watch()
             .future(Threads.POOL)
-            .whenComplete((nothing, failure) -> {
+            .whenComplete((_, failure) -> {
               if (failure instanceof LockLostException lost && isLoss(lost)) {
                 executor.execute(() -> guarded.accept(lost));
               }

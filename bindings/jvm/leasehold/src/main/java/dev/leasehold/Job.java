@@ -173,7 +173,7 @@ public final class Job {
   }
 
   private LeaseholdLock manual() {
-    String name = request.names().get(0);
+    String name = request.names().getFirst();
     Request now = request(request.connection(), name, timing.with("now", true), request.options());
     return new LeaseholdLock(now, interruptOnLoss);
   }

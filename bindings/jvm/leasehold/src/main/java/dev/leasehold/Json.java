@@ -88,25 +88,25 @@ record Json(@Nullable Object value) {
   }
 
   private static void write(StringBuilder out, Object value) {
-    if (value instanceof String text) {
-      quote(out, text);
-    } else if (value instanceof Duration span) {
-      out.append(span.getSeconds() * 1e3 + span.getNano() / 1e6);
-    } else if (value instanceof List<?> items) {
-      out.append('[');
-      for (int i = 0; i < items.size(); i++) {
-        write(i == 0 ? out : out.append(','), items.get(i));
+    switch (value) {
+      case String text -> quote(out, text);
+      case Duration span -> out.append(span.getSeconds() * 1e3 + span.getNano() / 1e6);
+      case List<?> items -> {
+        out.append('[');
+        for (int i = 0; i < items.size(); i++) {
+          write(i == 0 ? out : out.append(','), items.get(i));
+        }
+        out.append(']');
       }
-      out.append(']');
-    } else if (value instanceof Map<?, ?> fields) {
-      int start = out.append('{').length();
-      for (var field : fields.entrySet()) {
-        write(out.length() == start ? out : out.append(','), field.getKey());
-        write(out.append(':'), field.getValue());
+      case Map<?, ?> fields -> {
+        int start = out.append('{').length();
+        for (var field : fields.entrySet()) {
+          write(out.length() == start ? out : out.append(','), field.getKey());
+          write(out.append(':'), field.getValue());
+        }
+        out.append('}');
       }
-      out.append('}');
-    } else {
-      out.append(value);
+      case null, default -> out.append(value);
     }
   }
 

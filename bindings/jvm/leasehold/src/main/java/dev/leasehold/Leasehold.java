@@ -285,7 +285,7 @@ public final class Leasehold implements AutoCloseable {
   public CompletableFuture<List<String>> drainAsync(Duration timeout) {
     CompletableFuture<List<String>> drained = connection.drain(timeout);
     return Futures.cancelling(
-        drained, drained.whenCompleteAsync((held, failure) -> {}, connection.executor));
+        drained, drained.whenCompleteAsync((_, _) -> {}, connection.executor));
   }
 
   /**
@@ -299,7 +299,7 @@ public final class Leasehold implements AutoCloseable {
 
   /** See {@link #close}. Cancelling the future does not stop the closing. */
   public CompletableFuture<@Nullable Void> closeAsync() {
-    return connection.close().whenCompleteAsync((nothing, failure) -> {}, connection.executor);
+    return connection.close().whenCompleteAsync((_, _) -> {}, connection.executor);
   }
 
   private LeaseholdLock describe(Options options, Collection<String> names) {

@@ -46,6 +46,7 @@ final class NativeLibrary {
     isLoaded = true;
   }
 
+  @SuppressWarnings("restricted") // load() explains a denial
   private static void loadInstalled(String path) {
     String found;
     try {
@@ -99,6 +100,7 @@ final class NativeLibrary {
   }
 
   /** Each class loader needs its own copy. Deleting it at once means that a crash leaves none. */
+  @SuppressWarnings("restricted")
   private static void extractAndLoad(String resource, Path parent) throws IOException {
     if (!Files.isDirectory(parent)) {
       Files.createDirectories(parent);
@@ -119,12 +121,12 @@ final class NativeLibrary {
     long limit = System.currentTimeMillis() - MINUTE_MILLIS;
     File[] copies = parent.listFiles(it -> it.getName().startsWith(PREFIX));
     for (File copy : copies == null ? new File[0] : copies) {
-      var unused = copy.lastModified() < limit && delete(copy);
+      var _ = copy.lastModified() < limit && delete(copy);
     }
   }
 
   private static boolean delete(File directory) {
-    var unused = new File(directory, FILE).delete();
+    var _ = new File(directory, FILE).delete();
     return directory.delete();
   }
 

@@ -10,8 +10,8 @@ public final class Observation implements AutoCloseable {
 
   Observation(String name, CompletableFuture<@Nullable Void> feed) {
     this.feed = feed;
-    var unused =
-        feed.whenComplete((nothing, failure) -> {
+    var _ =
+        feed.whenComplete((_, failure) -> {
           if (failure != null && !(failure instanceof ClientClosedException)) {
             Logs.LOG.error("election \"{}\" is no longer observed", name, failure);
           }

@@ -20,8 +20,7 @@ final class Passwords {
   /** Uses the library's own threads: a full executor must not keep a holder from reconnecting. */
   static void serve(long feed, Callable<String> callback) {
     var passwords = new Passwords(feed, callback);
-    var unused =
-        Feed.forward(feed, Threads.POOL, request -> Threads.POOL.execute(passwords::answer));
+    var _ = Feed.forward(feed, Threads.POOL, request -> Threads.POOL.execute(passwords::answer));
   }
 
   /** Each call has its own thread, so that one that hangs does not block the next. */

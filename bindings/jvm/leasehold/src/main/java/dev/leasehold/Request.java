@@ -23,7 +23,7 @@ record Request(Connection connection, List<String> subject, Options options) {
   }
 
   List<String> names() {
-    return subject.subList(1, subject.get(0).equals("lock") ? subject.size() : 2);
+    return subject.subList(1, subject.getFirst().equals("lock") ? subject.size() : 2);
   }
 
   Mode mode() {
@@ -50,7 +50,7 @@ record Request(Connection connection, List<String> subject, Options options) {
   }
 
   private void announce(CompletableFuture<?> wait) {
-    boolean isCandidate = subject.get(0).equals("candidate");
+    boolean isCandidate = subject.getFirst().equals("candidate");
     GuardObserver.ALL.forEach(it -> it.waiting(connection.client, isCandidate, wait));
   }
 
@@ -64,7 +64,7 @@ record Request(Connection connection, List<String> subject, Options options) {
   /** A test's store does not know the defaults of the client that it stands in for. */
   private Options withDefaults() {
     Options all = options;
-    boolean isLock = subject.get(0).equals("lock");
+    boolean isLock = subject.getFirst().equals("lock");
     for (String name : isLock ? List.of("wait", "ttl", "label") : List.of("ttl", "label")) {
       Object value = connection.options.values().get(name);
       if (value != null && !options.values().containsKey(name)) {

@@ -69,7 +69,7 @@ final class Scope {
   static <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Guard guard, Function<? super Guard, ? extends CompletionStage<T>> work) {
     var result = new CompletableFuture<T>();
-    var unused =
+    var _ =
         CompletableFuture.completedFuture(guard)
             .thenCompose(work)
             .thenApply(Scope::requireFinished)
@@ -80,11 +80,10 @@ final class Scope {
   private static <T extends @Nullable Object> void release(
       Guard guard, CompletableFuture<T> result, T value, @Nullable Throwable wrapped) {
     Throwable failure = wrapped == null ? null : Futures.unwrap(wrapped);
-    var unused =
+    var _ =
         guard
             .releaseAsync(failure == null ? Guard.Ending.SUCCEEDED : Guard.Ending.FAILED)
-            .whenComplete(
-                (nothing, problem) -> Futures.settle(result, value, outcome(problem, failure)));
+            .whenComplete((_, problem) -> Futures.settle(result, value, outcome(problem, failure)));
   }
 
   private static @Nullable Throwable outcome(
@@ -128,7 +127,7 @@ final class Scope {
     isOver = true;
     section.leave();
     if (hasInterrupted) {
-      var unused = Thread.interrupted();
+      var _ = Thread.interrupted();
     }
     return hasInterrupted;
   }

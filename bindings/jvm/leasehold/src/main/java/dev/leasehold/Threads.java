@@ -22,8 +22,12 @@ final class Threads {
 
   /** A thread that inherits nothing from the application that happens to create it. */
   static Thread daemon(String name, Runnable task) {
-    var thread = new Thread(null, task, name, 0, false);
-    thread.setDaemon(true);
+    var thread =
+        Thread.ofPlatform()
+            .name(name)
+            .daemon()
+            .inheritInheritableThreadLocals(false)
+            .unstarted(task);
     thread.setContextClassLoader(Threads.class.getClassLoader());
     return thread;
   }

@@ -49,7 +49,7 @@ class ElectionTest extends Fixture {
     Work<InterruptedException> lead =
         guard -> {
           locks.forceReleaseAsync("scheduler", locks.inspect("scheduler").holders().get(0).owner());
-          Thread.sleep(PATIENCE.toMillis());
+          Thread.sleep(PATIENCE);
         };
     assertThatThrownBy(() -> election.candidate("me").run(lead))
         .isInstanceOf(LockLostException.class)

@@ -15,7 +15,6 @@ import java.util.stream.Stream;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
 import org.junit.jupiter.api.condition.EnabledOnOs;
 import org.junit.jupiter.api.condition.OS;
 import org.junit.jupiter.api.io.TempDir;
@@ -104,7 +103,6 @@ class LoadingTest {
   }
 
   @Test
-  @EnabledForJreRange(minVersion = 24)
   void deniedNativeAccessNamesTheFlag() throws Exception {
     assertThat(probe("--illegal-native-access=deny")).contains("refused", "--enable-native-access");
   }
@@ -134,6 +132,8 @@ class LoadingTest {
                         "-p",
                         modules,
                         "--add-modules=dev.leasehold",
+                        "--enable-native-access=dev.leasehold",
+                        "--illegal-native-access=deny",
                         "-cp",
                         folder.toString(),
                         "Main"))))

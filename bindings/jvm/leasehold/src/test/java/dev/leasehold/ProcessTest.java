@@ -16,14 +16,12 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
 
 /** Pauses, signals and exhausts a holder's JVM. */
 class ProcessTest extends Fixture {
@@ -105,7 +103,6 @@ class ProcessTest extends Fixture {
 
   @Test
   @Tag("deep")
-  @EnabledForJreRange(minVersion = 21)
   void tenThousandVirtualThreadsContendOnOneCarrier() throws Exception {
     var options =
         List.of(
@@ -119,9 +116,7 @@ class ProcessTest extends Fixture {
     public static void main(String[] arguments) throws Exception {
       Leasehold locks = connect(arguments);
       int[] counters = new int[100];
-      var threads =
-          (ExecutorService)
-              Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+      var threads = Executors.newVirtualThreadPerTaskExecutor();
       var gates = new ArrayList<Guard>();
       var results = new ArrayList<Future<?>>();
       for (int i = 0; i < 10_000; i++) {

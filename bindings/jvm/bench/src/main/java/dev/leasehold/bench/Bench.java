@@ -48,11 +48,10 @@ public final class Bench {
   /** The subjects' threads would keep a failed run alive. */
   static void exitOnFailure() {
     Thread.currentThread()
-        .setUncaughtExceptionHandler(
-            (thread, failure) -> {
-              thread.getThreadGroup().uncaughtException(thread, failure);
-              System.exit(1);
-            });
+        .setUncaughtExceptionHandler((thread, failure) -> {
+          thread.getThreadGroup().uncaughtException(thread, failure);
+          System.exit(1);
+        });
   }
 
   public static void main(String[] arguments) throws Exception {
@@ -63,8 +62,7 @@ public final class Bench {
     int callers = Integer.parseInt(arguments[3]);
     ExecutorService threads =
         mode.equals("virtual")
-            ? (ExecutorService)
-                Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null)
+            ? Executors.newVirtualThreadPerTaskExecutor()
             : Executors.newCachedThreadPool();
     List<Step> steps = new ArrayList<>();
     for (String name : List.of(arguments).subList(4, arguments.length)) {
@@ -73,7 +71,7 @@ public final class Bench {
           mode.equals("hand-off") ? handOff(subject, connect(name, url), threads) : cycle(subject));
     }
     if (mode.equals("memory")) {
-      memory(steps.get(0), threads, callers, amount);
+      memory(steps.getFirst(), threads, callers, amount);
       System.exit(0);
     }
     for (int round = -WARM_UP_ROUNDS; round < amount; round++) {
@@ -131,12 +129,11 @@ public final class Bench {
       long released;
       try (AutoCloseable held = holder.acquire(name)) {
         acquired =
-            threads.submit(
-                () -> {
-                  try (AutoCloseable next = waiter.acquire(name)) {
-                    return System.nanoTime();
-                  }
-                });
+            threads.submit(() -> {
+              try (AutoCloseable next = waiter.acquire(name)) {
+                return System.nanoTime();
+              }
+            });
         Thread.sleep(5);
         released = System.nanoTime();
       }
@@ -150,14 +147,13 @@ public final class Bench {
     List<Callable<LongStream>> loops = new ArrayList<>();
     for (int i = 0; i < callers; i++) {
       String name = prefix + i;
-      loops.add(
-          () -> {
-            LongStream.Builder samples = LongStream.builder();
-            while (System.nanoTime() - start < SPAN) {
-              samples.add(step.run(name));
-            }
-            return samples.build();
-          });
+      loops.add(() -> {
+        LongStream.Builder samples = LongStream.builder();
+        while (System.nanoTime() - start < SPAN) {
+          samples.add(step.run(name));
+        }
+        return samples.build();
+      });
     }
     List<LongStream> all = new ArrayList<>();
     for (Future<LongStream> loop : threads.invokeAll(loops)) {

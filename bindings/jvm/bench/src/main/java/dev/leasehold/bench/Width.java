@@ -92,14 +92,13 @@ public final class Width {
     config.useSingleServer().setAddress(url).setConnectionMinimumIdleSize(1);
     RScript scripts = Redisson.create(config).getScript(ByteArrayCodec.INSTANCE);
     RedisFence fence =
-        new RedisFence(
-            (script, keys, arguments) ->
-                scripts.eval(
-                    RScript.Mode.READ_WRITE,
-                    new String(script, UTF_8),
-                    RScript.ReturnType.LIST,
-                    keys.stream().<Object>map(key -> new String(key, UTF_8)).toList(),
-                    arguments.toArray()));
+        new RedisFence((script, keys, arguments) ->
+            scripts.eval(
+                RScript.Mode.READ_WRITE,
+                new String(script, UTF_8),
+                RScript.ReturnType.LIST,
+                keys.stream().<Object>map(key -> new String(key, UTF_8)).toList(),
+                arguments.toArray()));
     List<?> write = List.of("SET", NAME, 1);
     return () -> locks.lock(NAME).call(guard -> fence.claim(guard).run(write).size());
   }

@@ -111,7 +111,7 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
   /** Fails as {@link #lock} would if the store is unusable, and returns false on an interrupt. */
   boolean probe(LockConfiguration configuration) {
     try {
-      locks.inspect(describe(configuration).names().get(0));
+      locks.inspect(describe(configuration).names().getFirst());
       return true;
     } catch (InterruptedException interrupted) {
       Thread.currentThread().interrupt();

@@ -17,8 +17,6 @@ import java.util.Optional;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.locks.Lock;
-import java.util.concurrent.locks.ReentrantLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
@@ -46,9 +44,6 @@ final class Run {
   /** Before the grant, so that a hold which the store counts from that never ends early. */
   private final long requested;
 
-  /** Not a monitor, which would pin a virtual thread while it waits for the store. */
-  private final Lock mutex = new ReentrantLock();
-
   /** The only lock that may still be used, or null after the unlock. */
   private volatile @Nullable SimpleLock current;
 
@@ -69,7 +64,7 @@ final class Run {
 
   SimpleLock start(Duration lockAtMostFor) {
     var lock = new Handle();
-    locked(() -> install(lock, lockAtMostFor));
+    install(lock, lockAtMostFor);
     if (settings.interruptOnLoss()) {
       // Not `onLost`, which needs the client's executor: the task itself may have filled that.
       daemon(this::interruptAfterLoss).start();
@@ -85,25 +80,23 @@ final class Run {
   private final class Handle implements SimpleLock {
     @Override
     public void unlock() {
-      locked(
-          () -> {
-            requireCurrent();
-            current = null;
-            section.leave();
-            cancelTimer();
-            if (hasInterrupted && Thread.currentThread().equals(worker)) {
-              var unused = Thread.interrupted();
-            }
-            release();
-          });
+      synchronized (Run.this) {
+        requireCurrent();
+        current = null;
+        section.leave();
+        cancelTimer();
+        if (hasInterrupted && Thread.currentThread().equals(worker)) {
+          var _ = Thread.interrupted();
+        }
+        release();
+      }
     }
 
     /** After an empty result this lock stays usable, because ShedLock still unlocks it. */
     @Override
     public Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
       var terms = new LockConfiguration(ClockProvider.now(), name, lockAtMostFor, lockAtLeastFor);
-      mutex.lock();
-      try {
+      synchronized (Run.this) {
         requireCurrent();
         if (!hold(terms)) {
           return Optional.empty();
@@ -111,8 +104,6 @@ final class Run {
         var next = new Handle();
         install(next, terms.getLockAtMostFor());
         return Optional.of(next);
-      } finally {
-        mutex.unlock();
       }
     }
 
@@ -124,17 +115,17 @@ final class Run {
     }
   }
 
-  private void install(SimpleLock lock, Duration lockAtMostFor) {
+  private synchronized void install(SimpleLock lock, Duration lockAtMostFor) {
     cancelTimer();
     Duration hold = crashHold(lockAtMostFor);
     if (!settings.keepAlive()) {
       long delay = NANOSECONDS.convert(lockAtMostFor);
-      timer = TIMERS.schedule(() -> locked(this::expireIfDue), delay, NANOSECONDS);
+      timer = TIMERS.schedule(this::expireIfDue, delay, NANOSECONDS);
     } else if (!hold.isZero()) {
       // As ShedLock's KeepAliveLockProvider does. After a failure, the usual renewals go on.
       Runnable prolong =
           () -> {
-            var unused = guard.extendAsync(hold);
+            var _ = guard.extendAsync(hold);
           };
       long half = hold.toNanos() / 2;
       timer = TIMERS.scheduleAtFixedRate(prolong, half, half, NANOSECONDS);
@@ -177,7 +168,7 @@ final class Run {
     }
   }
 
-  private void expireIfDue() {
+  private synchronized void expireIfDue() {
     if (!settings.keepAlive() && timer != null && timer.getDelay(NANOSECONDS) <= 0) {
       cancelTimer();
       if (!guard.isHeld()) {
@@ -229,20 +220,20 @@ final class Run {
     Lease kept = rest.compareTo(guard.ttl()) > 0 ? locks.renew(lease, rest) : lease;
     Runnable release =
         () -> {
-          var unused = locks.releaseAsync(kept); // if it fails, the lease expires
+          var _ = locks.releaseAsync(kept); // if it fails, the lease expires
         };
-    var unused = TIMERS.schedule(release, rest.toNanos(), NANOSECONDS);
+    var _ = TIMERS.schedule(release, rest.toNanos(), NANOSECONDS);
   }
 
   private void interruptAfterLoss() {
     try {
-      guard.awaitLoss().ifPresent(lost -> locked(this::interrupt));
+      guard.awaitLoss().ifPresent(_ -> interrupt());
     } catch (InterruptedException interrupted) {
       Thread.currentThread().interrupt();
     }
   }
 
-  private void interrupt() {
+  private synchronized void interrupt() {
     if (settings.interruptOnLoss() && !isUnlocked() && !hasInterrupted) {
       hasInterrupted = true;
       worker.interrupt();
@@ -260,19 +251,12 @@ final class Run {
     return Duration.ofNanos(System.nanoTime() - requested);
   }
 
-  private void locked(Runnable action) {
-    mutex.lock();
-    try {
-      action.run();
-    } finally {
-      mutex.unlock();
-    }
-  }
-
   private static Thread daemon(Runnable task) {
-    var thread = new Thread(null, task, "leasehold-shedlock", 0, false);
-    thread.setDaemon(true);
-    return thread;
+    return Thread.ofPlatform()
+        .name("leasehold-shedlock")
+        .daemon()
+        .inheritInheritableThreadLocals(false)
+        .unstarted(task);
   }
 
   /** Its thread exists only while a timer is pending. */

@@ -67,12 +67,11 @@ class OutageTest extends Fixture {
 
     Relay(URI store) throws IOException {
       this.store = store;
-      threads.submit(
-          () -> {
-            while (true) {
-              forward(listener.accept());
-            }
-          });
+      threads.submit(() -> {
+        while (true) {
+          forward(listener.accept());
+        }
+      });
     }
 
     String url() {

@@ -98,11 +98,8 @@ final class AdviceChain {
   List<Object> adviceOf(Method method) {
     var chains = new DefaultAdvisorChainFactory();
     return proxies.stream()
-        .flatMap(
-            it ->
-                chains
-                    .getInterceptorsAndDynamicInterceptionAdvice(it, method, targetClass)
-                    .stream())
+        .flatMap(it ->
+            chains.getInterceptorsAndDynamicInterceptionAdvice(it, method, targetClass).stream())
         .toList();
   }
 
@@ -121,7 +118,7 @@ final class AdviceChain {
 
   /** The last place in the outermost proxy that a call of {@code method} is certain to reach. */
   Position end(Method method) {
-    Advised proxy = proxies.get(0);
+    Advised proxy = proxies.getFirst();
     if (AdvisedSupport.EMPTY_TARGET_SOURCE.equals(proxy.getTargetSource())) {
       return new Position(proxy, proxy.getAdvisorCount() - 1);
     }

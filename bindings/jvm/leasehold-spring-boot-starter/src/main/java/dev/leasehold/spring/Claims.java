@@ -37,11 +37,10 @@ final class Claims {
     // A test has already written its fixtures in the transaction.
     var chosen = isTest ? List.of(ClaimOption.SKIP_ISOLATION_CHECK) : options;
     new JdbcTemplate(source)
-        .execute(
-            (Connection connection) -> {
-              Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
-              return true;
-            });
+        .execute((Connection connection) -> {
+          Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
+          return true;
+        });
   }
 
   /**

@@ -63,13 +63,12 @@ final class EarlierReads {
         .flatMap(EarlierReads::late)
         .filter(it -> !SkippedChecks.contains(it))
         .findFirst()
-        .map(
-            guard ->
-                new IllegalStateException(
-                    ("entities were loaded or saved before lock %s, so this transaction could write"
-                            + " stale values; set spring.jpa.open-in-view=false, and use entities only"
-                            + " under the lock")
-                        .formatted(guard.fencingTokens().keySet())));
+        .map(guard ->
+            new IllegalStateException(
+                ("entities were loaded or saved before lock %s, so this transaction could write"
+                        + " stale values; set spring.jpa.open-in-view=false, and use entities only"
+                        + " under the lock")
+                    .formatted(guard.fencingTokens().keySet())));
   }
 
   private static Stream<Guard> late(Object resource) {

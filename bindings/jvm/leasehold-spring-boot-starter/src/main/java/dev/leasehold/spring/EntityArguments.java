@@ -64,12 +64,11 @@ final class EntityArguments {
     return canChange(type)
         && factories(beans)
             .filter(it -> entities(it).anyMatch(known -> lacksVersion(known, type)))
-            .anyMatch(
-                factory -> {
-                  Object id = factory.getPersistenceUnitUtil().getIdentifier(entity);
-                  var manager = SharedEntityManagerCreator.createSharedEntityManager(factory);
-                  return id != null && manager.find(type, id) != null;
-                });
+            .anyMatch(factory -> {
+              Object id = factory.getPersistenceUnitUtil().getIdentifier(entity);
+              var manager = SharedEntityManagerCreator.createSharedEntityManager(factory);
+              return id != null && manager.find(type, id) != null;
+            });
   }
 
   private static boolean lacksVersion(EntityType<?> known, Class<?> type) {

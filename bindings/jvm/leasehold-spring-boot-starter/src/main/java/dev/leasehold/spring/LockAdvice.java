@@ -68,7 +68,7 @@ record LockAdvice(
       LazyTypes.requireFinished(result, "return a value or one CompletableFuture");
     } catch (Throwable failure) {
       if (section.returned() instanceof CompletionStage<?> stage && !isDone(stage)) {
-        var unused = releaseAfter(stage, frame, false);
+        var _ = releaseAfter(stage, frame, false);
       } else {
         LockContext.releaseQuietly(guard);
       }
@@ -117,23 +117,21 @@ record LockAdvice(
       CompletionStage<?> work, Frame frame, boolean hasCommitted) {
     var result = new CompletableFuture<@Nullable Object>();
     boolean isSafe = hasCommitted && isDone(work);
-    var unused =
-        work.handle(
-            (value, failure) -> {
-              // The thread that completes the work can be in an unrelated transaction.
-              frame.guard.skipCommitChecks();
-              return frame
-                  .guard
-                  .closeAsync()
-                  .handle(
-                      (nothing, loss) -> {
-                        Throwable problem = failure != null || isSafe ? failure : loss;
-                        frame.report(problem);
-                        return problem == null
-                            ? result.complete(value)
-                            : result.completeExceptionally(problem);
-                      });
-            });
+    var _ =
+        work.handle((value, failure) -> {
+          // The thread that completes the work can be in an unrelated transaction.
+          frame.guard.skipCommitChecks();
+          return frame
+              .guard
+              .closeAsync()
+              .handle((_, loss) -> {
+                Throwable problem = failure != null || isSafe ? failure : loss;
+                frame.report(problem);
+                return problem == null
+                    ? result.complete(value)
+                    : result.completeExceptionally(problem);
+              });
+        });
     return result;
   }
 

@@ -181,41 +181,43 @@ final class LockName {
     return node instanceof OpPlus
         && node.getChildCount() == 2
         && List.of(node.getChild(0), node.getChild(1)).stream()
-            .anyMatch(
-                it ->
-                    it instanceof StringLiteral
-                        || check(it) == String.class
-                        || isConcatenation(it));
+            .anyMatch(it ->
+                it instanceof StringLiteral || check(it) == String.class || isConcatenation(it));
   }
 
   /** Returns the node's declared type, or {@code Object} if that is unknown. */
   private Class<?> check(SpelNode node) {
-    if (node instanceof VariableReference) {
-      Integer position = positions.get(node.toStringAST().substring(1));
-      if (position == null) {
-        throw new IllegalArgumentException(
-            "%s is none of the parameters %s; their names need the compiler option -parameters"
-                .formatted(node.toStringAST(), new TreeSet<>(positions.keySet())));
+    return switch (node) {
+      case VariableReference _ -> {
+        Integer position = positions.get(node.toStringAST().substring(1));
+        if (position == null) {
+          throw new IllegalArgumentException(
+              "%s is none of the parameters %s; their names need the compiler option -parameters"
+                  .formatted(node.toStringAST(), new TreeSet<>(positions.keySet())));
+        }
+        yield types.get(position);
       }
-      return types.get(position);
-    } else if (node instanceof CompoundExpression) {
-      Class<?> type = check(node.getChild(0));
-      for (int i = 1; i < node.getChildCount(); i++) {
-        type = checkMember(type, node.getChild(i));
+      case CompoundExpression _ -> {
+        Class<?> type = check(node.getChild(0));
+        for (int i = 1; i < node.getChildCount(); i++) {
+          type = checkMember(type, node.getChild(i));
+        }
+        yield type;
       }
-      return type;
-    } else if (node instanceof PropertyOrFieldReference
-        || node instanceof MethodReference
-        || node instanceof FunctionReference
-        || node instanceof BeanReference
-        || node instanceof TypeReference
-        || node instanceof ConstructorReference
-        || node instanceof Assign) {
-      throw new IllegalArgumentException(
-          node.toStringAST() + " is not allowed; begin with a parameter, as in #{#order.id}");
-    }
-    checkChildren(node);
-    return Object.class;
+      case PropertyOrFieldReference _,
+          MethodReference _,
+          FunctionReference _,
+          BeanReference _,
+          TypeReference _,
+          ConstructorReference _,
+          Assign _ ->
+          throw new IllegalArgumentException(
+              node.toStringAST() + " is not allowed; begin with a parameter, as in #{#order.id}");
+      default -> {
+        checkChildren(node);
+        yield Object.class;
+      }
+    };
   }
 
   private Class<?> checkMember(Class<?> type, SpelNode member) {
@@ -223,13 +225,15 @@ final class LockName {
       return Object.class;
     }
     checkChildren(member);
-    List<String> names = List.of();
-    if (member instanceof MethodReference it) {
-      names = List.of(it.getName());
-    } else if (member instanceof PropertyOrFieldReference it) {
-      String suffix = StringUtils.capitalize(it.getName());
-      names = List.of(it.getName(), "get" + suffix, "is" + suffix);
-    }
+    List<String> names =
+        switch (member) {
+          case MethodReference it -> List.of(it.getName());
+          case PropertyOrFieldReference it -> {
+            String suffix = StringUtils.capitalize(it.getName());
+            yield List.of(it.getName(), "get" + suffix, "is" + suffix);
+          }
+          default -> List.of();
+        };
     if (names.isEmpty() || type == Object.class || type.isArray()) {
       return Object.class;
     }
@@ -246,9 +250,9 @@ final class LockName {
           .forEach(it -> found.add(it.getType()));
     }
     if (found.isEmpty()) {
-      throw new IllegalArgumentException(type.getName() + " has no public " + names.get(0));
+      throw new IllegalArgumentException(type.getName() + " has no public " + names.getFirst());
     }
-    return found.stream().distinct().count() == 1 ? found.get(0) : Object.class;
+    return found.stream().distinct().count() == 1 ? found.getFirst() : Object.class;
   }
 
   private void checkChildren(SpelNode node) {

@@ -100,7 +100,7 @@ record LockedMethod(
 
   LeaseholdLock describe(Leasehold locks, List<String> lockNames) {
     LeaseholdLock lock =
-        lockNames.size() == 1 ? locks.lock(lockNames.get(0)) : locks.lockAll(lockNames);
+        lockNames.size() == 1 ? locks.lock(lockNames.getFirst()) : locks.lockAll(lockNames);
     if (lock == null) {
       throw invalid(
           method, "the Leasehold bean is a mock; set leasehold.store=memory in its place", null);

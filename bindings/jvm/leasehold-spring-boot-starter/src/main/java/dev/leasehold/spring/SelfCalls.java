@@ -46,13 +46,12 @@ final class SelfCalls {
     if (!beanClass.isInterface()) {
       new SelfCalls(beanClass)
           .unlockedCaller(locked, locks(locked), new HashSet<>())
-          .ifPresent(
-              caller -> {
-                throw new IllegalArgumentException(
-                    caller
-                        + " calls it on this, which bypasses the proxy and takes no lock; move"
-                        + " one of the two to another bean, or give the caller the same lock name");
-              });
+          .ifPresent(caller -> {
+            throw new IllegalArgumentException(
+                caller
+                    + " calls it on this, which bypasses the proxy and takes no lock; move"
+                    + " one of the two to another bean, or give the caller the same lock name");
+          });
     }
   }
 

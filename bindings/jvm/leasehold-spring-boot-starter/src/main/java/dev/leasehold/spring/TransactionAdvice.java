@@ -96,8 +96,8 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
   @Override
   public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
     List<Frame> frames = LockContext.frames();
-    if (!frames.isEmpty() && frames.get(0).section instanceof Call call && call.isOf(this)) {
-      return call.inside(frames.get(0), invocation);
+    if (!frames.isEmpty() && frames.getFirst().section instanceof Call call && call.isOf(this)) {
+      return call.inside(frames.getFirst(), invocation);
     }
     throw LockedMethod.invalid(
         method.method(), "the call has bypassed its lock; call it on the injected bean", null);

@@ -69,7 +69,7 @@ public final class WithLockPostProcessor extends BeanVisitor
       return bean;
     }
     methods.forEach(it -> requireNoCallback(it.method(), name));
-    Object proxy = bean instanceof Advised ? bean : proxy(bean, methods.get(0));
+    Object proxy = bean instanceof Advised ? bean : proxy(bean, methods.getFirst());
     var chain = new AdviceChain(proxy);
     for (LockedMethod it : methods) {
       // A bean can be another under a second name, and two interfaces can share a method.
@@ -135,11 +135,10 @@ public final class WithLockPostProcessor extends BeanVisitor
         .ifPresent(it -> it.next().insert(advisor(LockAdvice::resume, method)));
     Position position =
         chain
-            .before(
-                it ->
-                    AdviceChain.isTransaction(it)
-                        || (advice.contains(it)
-                            && (AdviceChain.isCache(it) || it instanceof LockAdvice.Boundary)))
+            .before(it ->
+                AdviceChain.isTransaction(it)
+                    || (advice.contains(it)
+                        && (AdviceChain.isCache(it) || it instanceof LockAdvice.Boundary)))
             .orElseGet(() -> chain.end(method.method()));
     boolean mayHitCache = chain.mayHitCache(position.proxy(), method.method());
     position.insert(advisor(new LockAdvice(locks, method, boundary, mayHitCache), method));

@@ -134,13 +134,12 @@ class AnnotatedTransactionsTest {
   @Test
   void theClaimComesFirstAndTheReleaseFollowsTheCommit() throws Throwable {
     var seen = new ArrayList<Object>();
-    service.write(
-        () -> {
-          Guard guard = LockContext.currentGuard();
-          assertThat(fences()).containsExactly(guard.fencingToken());
-          seen.add("work");
-          afterCommit(() -> seen.add(guard.isHeld()));
-        });
+    service.write(() -> {
+      Guard guard = LockContext.currentGuard();
+      assertThat(fences()).containsExactly(guard.fencingToken());
+      seen.add("work");
+      afterCommit(() -> seen.add(guard.isHeld()));
+    });
     assertThat(seen).containsExactly("work", true);
     assertThat(locks.list("")).isEmpty();
   }
@@ -178,16 +177,15 @@ class AnnotatedTransactionsTest {
     var template = new TransactionTemplate(transactions.getTransactionManager());
     template.setPropagationBehavior(PROPAGATION_REQUIRES_NEW);
     var apart = new FencedTransactions(context.getBean(DataSource.class), template);
-    transactions.executeWithoutResult(
-        status -> {
-          assertThatThrownBy(() -> service.write(this::deposit))
-              .isInstanceOf(IllegalTransactionStateException.class);
-          assertThatThrownBy(() -> service.withoutTransaction(this::deposit))
-              .isInstanceOf(IllegalTransactionStateException.class);
-          assertDoesNotThrow(() -> service.writeApart(this::deposit));
-          assertDoesNotThrow(() -> apart.executeWithoutResult(locks.lock("a"), it -> deposit()));
-          status.setRollbackOnly();
-        });
+    transactions.executeWithoutResult(status -> {
+      assertThatThrownBy(() -> service.write(this::deposit))
+          .isInstanceOf(IllegalTransactionStateException.class);
+      assertThatThrownBy(() -> service.withoutTransaction(this::deposit))
+          .isInstanceOf(IllegalTransactionStateException.class);
+      assertDoesNotThrow(() -> service.writeApart(this::deposit));
+      assertDoesNotThrow(() -> apart.executeWithoutResult(locks.lock("a"), it -> deposit()));
+      status.setRollbackOnly();
+    });
     assertThat(balance()).isEqualTo(2);
     service.withoutLock(() -> service.writeApart(this::deposit));
     assertThat(balance()).isEqualTo(3);
@@ -345,11 +343,10 @@ class AnnotatedTransactionsTest {
     service.batch(() -> service.withoutLock(claim));
     service.batch(() -> readOnly().executeWithoutResult(status -> balance()));
     service.unfencedBatch(() -> service.withoutLock(this::deposit));
-    service.batch(
-        () -> {
-          LockContext.currentGuard().close();
-          service.withoutLock(this::deposit);
-        });
+    service.batch(() -> {
+      LockContext.currentGuard().close();
+      service.withoutLock(this::deposit);
+    });
     assertThat(log).doesNotContain("without a claim");
     Executable claimAndWriteApart =
         () -> {
@@ -368,13 +365,12 @@ class AnnotatedTransactionsTest {
 
   @Test
   void aLongTransactionKeepsNothingOfTheLockedCallsInIt() throws Throwable {
-    service.withoutLock(
-        () -> {
-          service.writeApart(this::deposit);
-          int afterOne = getSynchronizations().size();
-          service.writeApart(this::deposit);
-          assertThat(getSynchronizations()).hasSize(afterOne);
-        });
+    service.withoutLock(() -> {
+      service.writeApart(this::deposit);
+      int afterOne = getSynchronizations().size();
+      service.writeApart(this::deposit);
+      assertThat(getSynchronizations()).hasSize(afterOne);
+    });
   }
 
   private LockLostException lossOf(Executable... steps) {

@@ -63,11 +63,10 @@ class Application {
         CREATE TABLE shedlock (
           name text PRIMARY KEY, lock_until timestamp, locked_at timestamp, locked_by text)
         """);
-    jdbc.execute(
-        (Connection connection) -> {
-          Fences.createTable(connection);
-          return true;
-        });
+    jdbc.execute((Connection connection) -> {
+      Fences.createTable(connection);
+      return true;
+    });
     return jdbc;
   }
 

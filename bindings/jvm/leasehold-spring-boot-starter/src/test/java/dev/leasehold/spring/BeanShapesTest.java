@@ -224,13 +224,12 @@ class BeanShapesTest {
             Scoped.class,
             Factory.class,
             Unnamed.class)
-        .run(
-            context -> {
-              assertThat(context.getBeansOfType(Bank.class))
-                  .hasSizeGreaterThanOrEqualTo(14)
-                  .allSatisfy((name, it) -> assertThat(it.deposit(7L)).as(name).isEqualTo(FENCED));
-              assertThat(context.getBean(Generic.class).deposit(7L)).isEqualTo(FENCED);
-            });
+        .run(context -> {
+          assertThat(context.getBeansOfType(Bank.class))
+              .hasSizeGreaterThanOrEqualTo(14)
+              .allSatisfy((name, it) -> assertThat(it.deposit(7L)).as(name).isEqualTo(FENCED));
+          assertThat(context.getBean(Generic.class).deposit(7L)).isEqualTo(FENCED);
+        });
   }
 
   @ParameterizedTest
@@ -244,11 +243,10 @@ class BeanShapesTest {
   void aBeanThatHasNoOtherProxyGetsOne(Class<?> type) {
     withoutTransactions
         .withUserConfiguration(type)
-        .run(
-            context ->
-                assertThat(context.getBeansOfType(Bank.class).values())
-                    .extracting(it -> it.deposit(7L))
-                    .containsOnly("[accounts/7]"));
+        .run(context ->
+            assertThat(context.getBeansOfType(Bank.class).values())
+                .extracting(it -> it.deposit(7L))
+                .containsOnly("[accounts/7]"));
   }
 
   @Test
@@ -314,12 +312,11 @@ class BeanShapesTest {
   void aBeanInACycleKeepsItsLockAndItsTransactions() {
     runner
         .withBean(Cyclic.class)
-        .run(
-            context -> {
-              Cyclic it = context.getBean(Cyclic.class);
-              assertThat(List.of(it.deposit(7), it.throughItself(), it.unlocked()))
-                  .containsExactly(FENCED, FENCED, "no lock in a transaction with 0 claim");
-            });
+        .run(context -> {
+          Cyclic it = context.getBean(Cyclic.class);
+          assertThat(List.of(it.deposit(7), it.throughItself(), it.unlocked()))
+              .containsExactly(FENCED, FENCED, "no lock in a transaction with 0 claim");
+        });
     withoutTransactions
         .withBean(Cyclic.class)
         .run(it -> assertThat(it.getBean(Cyclic.class).throughItself()).isEqualTo("[accounts/7]"));
@@ -361,29 +358,24 @@ class BeanShapesTest {
     assertRefused(runner.withUserConfiguration(AsyncCyclic.class), unlocked);
     assertRefused(replacing((bean, context) -> AopProxyUtils.getSingletonTarget(bean)), unlocked);
     assertRefused(
-        replacing(
-            (bean, context) -> {
-              ((Advised) bean).addAdvice(0, context.getBean(TransactionInterceptor.class));
-              return bean;
-            }),
+        replacing((bean, context) -> {
+          ((Advised) bean).addAdvice(0, context.getBean(TransactionInterceptor.class));
+          return bean;
+        }),
         "outside its lock");
     assertRefused(
-        replacing(
-            (bean, context) -> {
-              Stream.of(((Advised) bean).getAdvisors())
-                  .filter(it -> it.getAdvice() instanceof TransactionInterceptor)
-                  .forEach(((Advised) bean)::removeAdvisor);
-              return bean;
-            }),
+        replacing((bean, context) -> {
+          Stream.of(((Advised) bean).getAdvisors())
+              .filter(it -> it.getAdvice() instanceof TransactionInterceptor)
+              .forEach(((Advised) bean)::removeAdvisor);
+          return bean;
+        }),
         "no proxy applies its @Transactional");
   }
 
   private static void assertRefused(ApplicationContextRunner runner, String reason) {
-    runner.run(
-        it ->
-            assertThat(it)
-                .getFailure()
-                .hasMessageContainingAll("@WithLock on", ".deposit", reason));
+    runner.run(it ->
+        assertThat(it).getFailure().hasMessageContainingAll("@WithLock on", ".deposit", reason));
   }
 
   @Test

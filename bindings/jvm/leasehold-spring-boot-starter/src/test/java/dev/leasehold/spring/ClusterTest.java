@@ -112,14 +112,13 @@ class ClusterTest {
   private long nextTerm(long term, Node... nodes) {
     String latest = "SELECT coalesce(max(token), 0) FROM compactions";
     until(() -> jdbc.queryForObject(latest, Long.class) > term);
-    until(
-        () -> {
-          int leaders = 0;
-          for (Node node : nodes) {
-            leaders += leads(node) ? 1 : 0;
-          }
-          return leaders == 1;
-        });
+    until(() -> {
+      int leaders = 0;
+      for (Node node : nodes) {
+        leaders += leads(node) ? 1 : 0;
+      }
+      return leaders == 1;
+    });
     return jdbc.queryForObject(latest, Long.class);
   }
 

@@ -74,37 +74,34 @@ class CoverageTest {
   void namesAreOneMultiLockOfTheirElements(CapturedOutput log) {
     runner
         .withBean(Bank.class)
-        .run(
-            context -> {
-              Bank bank = context.getBean(Bank.class);
-              for (Object ids :
-                  List.of(List.of(9, 7, 9), Set.of(7L, 9L), new String[] {"7", "9"})) {
-                assertThat(bank.settle(ids)).containsOnly("accounts/7", "accounts/9");
-              }
-              assertThat(bank.transfer(9, 7)).containsOnly("accounts/7", "accounts/9");
-              assertThat(bank.transfer(7, 7)).containsOnly("accounts/7");
-              assertThat(bank.ship(List.of(new Order(1), new Order(2)), "eu", "us"))
-                  .containsOnly(
-                      "eu/orders/1", "eu/orders/2", "us/orders/1", "us/orders/2", "stock");
-              try (Guard rival = context.getBean(Leasehold.class).lock("accounts/7").acquire()) {
-                assertThatThrownBy(() -> bank.settle(List.of(9, 7)))
-                    .isInstanceOf(LockBusyException.class);
-                assertThat(bank.settle(9)).containsOnly("accounts/9");
-              }
-              for (Object ids :
-                  Arrays.asList(
-                      null,
-                      List.of(),
-                      new Long[0],
-                      Arrays.asList(7, null),
-                      List.of(new Object()),
-                      new long[] {7},
-                      Map.of(7, 9))) {
-                assertThatThrownBy(() -> bank.settle(ids))
-                    .isInstanceOf(InvalidArgumentException.class)
-                    .hasMessageContaining("#ids");
-              }
-            });
+        .run(context -> {
+          Bank bank = context.getBean(Bank.class);
+          for (Object ids : List.of(List.of(9, 7, 9), Set.of(7L, 9L), new String[] {"7", "9"})) {
+            assertThat(bank.settle(ids)).containsOnly("accounts/7", "accounts/9");
+          }
+          assertThat(bank.transfer(9, 7)).containsOnly("accounts/7", "accounts/9");
+          assertThat(bank.transfer(7, 7)).containsOnly("accounts/7");
+          assertThat(bank.ship(List.of(new Order(1), new Order(2)), "eu", "us"))
+              .containsOnly("eu/orders/1", "eu/orders/2", "us/orders/1", "us/orders/2", "stock");
+          try (Guard rival = context.getBean(Leasehold.class).lock("accounts/7").acquire()) {
+            assertThatThrownBy(() -> bank.settle(List.of(9, 7)))
+                .isInstanceOf(LockBusyException.class);
+            assertThat(bank.settle(9)).containsOnly("accounts/9");
+          }
+          for (Object ids :
+              Arrays.asList(
+                  null,
+                  List.of(),
+                  new Long[0],
+                  Arrays.asList(7, null),
+                  List.of(new Object()),
+                  new long[] {7},
+                  Map.of(7, 9))) {
+            assertThatThrownBy(() -> bank.settle(ids))
+                .isInstanceOf(InvalidArgumentException.class)
+                .hasMessageContaining("#ids");
+          }
+        });
     assertThat(log).doesNotContain("WARN");
   }
 
@@ -153,15 +150,12 @@ class CoverageTest {
   void similarMethodsStartAndAHiddenCollectionFailsItsCall() {
     runner
         .withBean(Similar.class)
-        .run(
-            context -> {
-              Similar it = context.getBean(Similar.class);
-              it.hidden(7L);
-              assertThatThrownBy(() -> it.hidden(List.of(7L)))
-                  .hasMessageContaining("is a collection");
-              assertThat(it.duringADeployment(List.of(7L)))
-                  .containsOnly("accounts/[7]", "accounts/7");
-            });
+        .run(context -> {
+          Similar it = context.getBean(Similar.class);
+          it.hidden(7L);
+          assertThatThrownBy(() -> it.hidden(List.of(7L))).hasMessageContaining("is a collection");
+          assertThat(it.duringADeployment(List.of(7L))).containsOnly("accounts/[7]", "accounts/7");
+        });
   }
 
   static class Unscheduled {
@@ -247,12 +241,11 @@ class CoverageTest {
         .withUserConfiguration(order, Cached.class)
         .withBean(SimpleCacheManager.class, () -> caches)
         .withBean(DataSource.class, () -> database)
-        .run(
-            context -> {
-              context.getBean(Cached.class).read(7);
-              context.getBean(Cached.class).read(7);
-              context.getBean(Cached.class).write(7);
-            });
+        .run(context -> {
+          context.getBean(Cached.class).read(7);
+          context.getBean(Cached.class).read(7);
+          context.getBean(Cached.class).write(7);
+        });
     assertThat(steps).containsExactly("get true", "put true", "get true", "evict true");
   }
 
@@ -265,31 +258,30 @@ class CoverageTest {
         .withUserConfiguration(order, Cached.class, CachedLater.class)
         .withBean(ConcurrentMapCacheManager.class)
         .withBean(DataSource.class, () -> database)
-        .run(
-            context -> {
-              Cached cached = context.getBean(Cached.class);
-              CachedLater later = context.getBean(CachedLater.class);
-              Callable<List<?>> reads =
-                  () -> List.of(cached.read(7), cached.total(7), later.read(9).get());
-              List<?> values = reads.call();
-              var refusal = IllegalTransactionStateException.class;
-              var transaction = manager.getTransaction(null);
-              try {
-                assertThat(reads.call()).isEqualTo(values);
-                assertThatThrownBy(() -> cached.read(8)).isInstanceOf(refusal);
-                assertThatThrownBy(() -> cached.total(8)).isInstanceOf(refusal);
-                assertThatThrownBy(() -> later.read(8).get()).hasRootCauseInstanceOf(refusal);
-                // An eviction always runs the method, so it is refused without a wait.
-                try (Guard rival = context.getBean(Leasehold.class).lock("a").acquire()) {
-                  rival.skipCommitChecks();
-                  assertThatThrownBy(() -> cached.write(7)).isInstanceOf(refusal);
-                }
-                assertThat(transaction.isRollbackOnly()).isFalse();
-              } finally {
-                // An early release would make it throw.
-                manager.commit(transaction);
-              }
-            });
+        .run(context -> {
+          Cached cached = context.getBean(Cached.class);
+          CachedLater later = context.getBean(CachedLater.class);
+          Callable<List<?>> reads =
+              () -> List.of(cached.read(7), cached.total(7), later.read(9).get());
+          List<?> values = reads.call();
+          var refusal = IllegalTransactionStateException.class;
+          var transaction = manager.getTransaction(null);
+          try {
+            assertThat(reads.call()).isEqualTo(values);
+            assertThatThrownBy(() -> cached.read(8)).isInstanceOf(refusal);
+            assertThatThrownBy(() -> cached.total(8)).isInstanceOf(refusal);
+            assertThatThrownBy(() -> later.read(8).get()).hasRootCauseInstanceOf(refusal);
+            // An eviction always runs the method, so it is refused without a wait.
+            try (Guard rival = context.getBean(Leasehold.class).lock("a").acquire()) {
+              rival.skipCommitChecks();
+              assertThatThrownBy(() -> cached.write(7)).isInstanceOf(refusal);
+            }
+            assertThat(transaction.isRollbackOnly()).isFalse();
+          } finally {
+            // An early release would make it throw.
+            manager.commit(transaction);
+          }
+        });
   }
 
   static class CachedLater {

@@ -27,18 +27,17 @@ class DistributedLockTest {
         .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
         .withPropertyValues("leasehold.url=memory:")
         .withUserConfiguration(Service.class)
-        .run(
-            context -> {
-              DistributedLock lock = context.getBean(Service.class).registry.obtain("a");
-              lock.lock(TTL);
-              assertThat(((JavaLock) lock).guard().ttl()).isEqualTo(TTL);
-              var rival = new FutureTask<>(() -> lock.tryLock(Duration.ofMillis(20), TTL));
-              new Thread(rival).start();
-              assertThat(rival.get()).isFalse();
-              lock.unlock();
-              assertThat(lock.tryLock(Duration.ZERO, TTL.multipliedBy(2))).isTrue();
-              assertThat(((JavaLock) lock).guard().ttl()).hasMinutes(14);
-              lock.unlock();
-            });
+        .run(context -> {
+          DistributedLock lock = context.getBean(Service.class).registry.obtain("a");
+          lock.lock(TTL);
+          assertThat(((JavaLock) lock).guard().ttl()).isEqualTo(TTL);
+          var rival = new FutureTask<>(() -> lock.tryLock(Duration.ofMillis(20), TTL));
+          new Thread(rival).start();
+          assertThat(rival.get()).isFalse();
+          lock.unlock();
+          assertThat(lock.tryLock(Duration.ZERO, TTL.multipliedBy(2))).isTrue();
+          assertThat(((JavaLock) lock).guard().ttl()).hasMinutes(14);
+          lock.unlock();
+        });
   }
 }

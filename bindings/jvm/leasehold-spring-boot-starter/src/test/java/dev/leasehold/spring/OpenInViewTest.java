@@ -220,12 +220,11 @@ class OpenInViewTest {
         () -> service.withoutLock(() -> lock.run(this::claimAndDeposit)),
         () -> service.withoutLock(() -> lock.run(this::claimOnTheConnectionAndDeposit)),
         () ->
-            service.withoutLock(
-                () -> {
-                  Guard guard = lock.acquire();
-                  afterCompletion(guard);
-                  deposit();
-                }));
+            service.withoutLock(() -> {
+              Guard guard = lock.acquire();
+              afterCompletion(guard);
+              deposit();
+            }));
   }
 
   @Test
@@ -272,11 +271,10 @@ class OpenInViewTest {
 
   @Test
   void aTransactionThatHasClaimedCanTakeAnotherLock() throws Throwable {
-    service.withoutLock(
-        () -> {
-          lock.run(this::claimAndDeposit);
-          locks.lock("b").run(this::claimAndDeposit);
-        });
+    service.withoutLock(() -> {
+      lock.run(this::claimAndDeposit);
+      locks.lock("b").run(this::claimAndDeposit);
+    });
     assertThat(balance()).isEqualTo(2);
   }
 

@@ -143,16 +143,15 @@ class PlainLocksTest {
     Guard second = Mockito.mock(Guard.class);
     Mockito.when(first.fencingTokens()).thenReturn(Map.of("a", 7L));
     Mockito.when(second.fencingTokens()).thenReturn(Map.of("b", 7L));
-    service.write(
-        () -> {
-          PendingCommit commit = PendingCommit.current().orElseThrow();
-          commit.claim(List.of(7L));
-          assertThat(commit.covers(first)).isTrue();
-          assertThat(commit.covers(second)).as("covered by the first lock's claim").isFalse();
-          commit.claim(List.of(7L));
-          assertThat(commit.covers(first)).isTrue();
-          assertThat(commit.covers(second)).isTrue();
-        });
+    service.write(() -> {
+      PendingCommit commit = PendingCommit.current().orElseThrow();
+      commit.claim(List.of(7L));
+      assertThat(commit.covers(first)).isTrue();
+      assertThat(commit.covers(second)).as("covered by the first lock's claim").isFalse();
+      commit.claim(List.of(7L));
+      assertThat(commit.covers(first)).isTrue();
+      assertThat(commit.covers(second)).isTrue();
+    });
   }
 
   @Test
@@ -182,11 +181,10 @@ class PlainLocksTest {
             () -> registry.executeLocked("a", () -> {}),
             () -> CompletableFuture.runAsync(lock.acquire()::close).join());
     for (Executable it : programs) {
-      service.write(
-          () -> {
-            it.execute();
-            deposit();
-          });
+      service.write(() -> {
+        it.execute();
+        deposit();
+      });
     }
     service.read(() -> lock.run(guard -> balance()));
     assertThat(balance()).isEqualTo(programs.size());
@@ -198,17 +196,15 @@ class PlainLocksTest {
     var started = new CountDownLatch(1);
     CompletableFuture<String> annotated = service.later(work);
     CompletableFuture<String> plain =
-        lock.callAsync(
-            guard -> {
-              started.countDown();
-              return work;
-            });
-    started.await();
-    service.write(
-        () -> {
-          deposit();
-          work.complete("done");
+        lock.callAsync(guard -> {
+          started.countDown();
+          return work;
         });
+    started.await();
+    service.write(() -> {
+      deposit();
+      work.complete("done");
+    });
     assertThat(List.of(annotated.get(), plain.get())).containsOnly("done");
     assertThat(balance()).isOne();
   }
@@ -218,11 +214,10 @@ class PlainLocksTest {
     locks
         .election("leader")
         .candidate("me")
-        .run(
-            guard -> {
-              service.write(this::deposit);
-              service.write(this::deposit);
-            });
+        .run(guard -> {
+          service.write(this::deposit);
+          service.write(this::deposit);
+        });
     service.task(this::deposit);
     assertThat(balance()).isEqualTo(3);
   }
@@ -276,37 +271,33 @@ class PlainLocksTest {
         };
     assertThatThrownBy(() -> lock.run(guard -> loseAnd(guard, unaffected)))
         .hasMessageNotContaining("rolled back");
-    lock.run(
-        guard -> {
-          guard.close();
-          service.write(this::deposit);
-        });
+    lock.run(guard -> {
+      guard.close();
+      service.write(this::deposit);
+    });
     assertThat(balance()).isEqualTo(2);
   }
 
   @Test
   void aTaskThatExceedsLockAtMostForCommitsWithoutAnInterrupt() {
-    service.slowTask(
-        () -> {
-          LeaseholdLockProvider.currentGuard().awaitLoss();
-          deposit();
-          assertThat(Thread.currentThread().isInterrupted()).isFalse();
-        });
+    service.slowTask(() -> {
+      LeaseholdLockProvider.currentGuard().awaitLoss();
+      deposit();
+      assertThat(Thread.currentThread().isInterrupted()).isFalse();
+    });
     assertThat(balance()).isOne();
   }
 
   @Test
   void aLockThatProtectsNoRowsCanSkipTheChecks() {
-    service.write(
-        () -> {
-          lock.run(Guard::skipCommitChecks);
-          deposit();
-        });
-    service.task(
-        () -> {
-          LeaseholdLockProvider.currentGuard().skipCommitChecks();
-          loseAnd(LeaseholdLockProvider.currentGuard(), this::deposit);
-        });
+    service.write(() -> {
+      lock.run(Guard::skipCommitChecks);
+      deposit();
+    });
+    service.task(() -> {
+      LeaseholdLockProvider.currentGuard().skipCommitChecks();
+      loseAnd(LeaseholdLockProvider.currentGuard(), this::deposit);
+    });
     assertThat(balance()).isEqualTo(2);
   }
 

@@ -55,11 +55,10 @@ final class Recipes {
     @Scheduled(cron = "0 0 3 * * *")
     @SchedulerLock(name = "fees", lockAtLeastFor = "20s", lockAtMostFor = "2h")
     public void chargeFees() {
-      transactions.executeWithoutResult(
-          status -> {
-            fenced.claim(LeaseholdLockProvider.currentGuard());
-            jdbc.update("UPDATE accounts SET balance = balance - 1");
-          });
+      transactions.executeWithoutResult(status -> {
+        fenced.claim(LeaseholdLockProvider.currentGuard());
+        jdbc.update("UPDATE accounts SET balance = balance - 1");
+      });
     }
   }
 
@@ -75,11 +74,10 @@ final class Recipes {
     @Scheduled(cron = "0 * * * * *")
     public void report() throws InterruptedException {
       Job job = locks.cron("report", "* * * * *", ZoneId.of("Europe/Berlin")).withRecord(true);
-      job.run(
-          guard -> {
-            Timestamp due = Timestamp.from(guard.occurrence().orElseThrow());
-            jdbc.update("INSERT INTO reports (due) VALUES (?)", due);
-          });
+      job.run(guard -> {
+        Timestamp due = Timestamp.from(guard.occurrence().orElseThrow());
+        jdbc.update("INSERT INTO reports (due) VALUES (?)", due);
+      });
     }
   }
 
@@ -101,11 +99,10 @@ final class Recipes {
     void compact() {
       Guard guard = leadership;
       if (guard != null && guard.isHeld()) {
-        transactions.executeWithoutResult(
-            status -> {
-              fenced.claim(guard);
-              jdbc.update("INSERT INTO compactions (token) VALUES (?)", guard.fencingToken());
-            });
+        transactions.executeWithoutResult(status -> {
+          fenced.claim(guard);
+          jdbc.update("INSERT INTO compactions (token) VALUES (?)", guard.fencingToken());
+        });
       }
     }
   }

@@ -23,13 +23,12 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactor
 class RedisFenceTest {
   @Bean
   RedisFence redisFence(RedisConnectionFactory factory) {
-    return new RedisFence(
-        (script, keys, arguments) -> {
-          byte[][] all = Stream.concat(keys.stream(), arguments.stream()).toArray(byte[][]::new);
-          try (RedisConnection connection = factory.getConnection()) {
-            return connection.scriptingCommands().eval(script, ReturnType.MULTI, keys.size(), all);
-          }
-        });
+    return new RedisFence((script, keys, arguments) -> {
+      byte[][] all = Stream.concat(keys.stream(), arguments.stream()).toArray(byte[][]::new);
+      try (RedisConnection connection = factory.getConnection()) {
+        return connection.scriptingCommands().eval(script, ReturnType.MULTI, keys.size(), all);
+      }
+    });
   }
 
   @Test

@@ -124,11 +124,10 @@ class SelfCallsTest {
   void aCallOnThisFailsTheStartup(Class<?> bean) {
     runner
         .withBean(bean)
-        .run(
-            it ->
-                assertThat(it)
-                    .getFailure()
-                    .hasMessageContainingAll(".deposit: ", ".handle calls it on this"));
+        .run(it ->
+            assertThat(it)
+                .getFailure()
+                .hasMessageContainingAll(".deposit: ", ".handle calls it on this"));
   }
 
   static class ThroughItsProxy extends Bank {

@@ -83,13 +83,12 @@ class SettingsTest {
           """)
   void itSharesTheLocksOfThePlainUrl(String properties, String plain) {
     runner(properties)
-        .run(
-            context -> {
-              try (Guard guard = context.getBean(Leasehold.class).lock("settings").acquire();
-                  Leasehold other = Leasehold.connect(fill(plain))) {
-                assertThat(other.lock("settings").tryAcquire()).isEmpty();
-              }
-            });
+        .run(context -> {
+          try (Guard guard = context.getBean(Leasehold.class).lock("settings").acquire();
+              Leasehold other = Leasehold.connect(fill(plain))) {
+            assertThat(other.lock("settings").tryAcquire()).isEmpty();
+          }
+        });
   }
 
   @ParameterizedTest
@@ -132,12 +131,11 @@ class SettingsTest {
     Class<?> type =
         ClassUtils.resolveClassName(ClassUtils.isPresent(name, null) ? name : inBoot3, null);
     withDetails(runner("leasehold.store=datasource $DS.url=jdbc:h2:mem:unused"), type)
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              locks.ping();
-              assertThat(locks.store()).contains(DATABASE);
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          locks.ping();
+          assertThat(locks.store()).contains(DATABASE);
+        });
   }
 
   private static <T> ApplicationContextRunner withDetails(
@@ -167,14 +165,13 @@ class SettingsTest {
         new LettuceConnectionFactory(server, hasTls ? client.useSsl().build() : client.build());
     runner("leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT")
         .withBean(LettuceConnectionFactory.class, () -> factory)
-        .run(
-            it -> {
-              if (agrees) {
-                assertThat(it).hasNotFailed();
-              } else {
-                assertRefused(it.getStartupFailure(), "RedisConnectionFactory");
-              }
-            });
+        .run(it -> {
+          if (agrees) {
+            assertThat(it).hasNotFailed();
+          } else {
+            assertRefused(it.getStartupFailure(), "RedisConnectionFactory");
+          }
+        });
   }
 
   @Test
@@ -271,26 +268,23 @@ class SettingsTest {
     Consumer<String> execute = script -> Stream.of(script.split(";")).forEach(admin::execute);
     Stream.of("first", "second").forEach(it -> execute.accept(create.replace("$", it)));
     runner("leasehold.store=datasource $DS.username=first $DS.password=first $DS.url=" + url)
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              try (Guard guard = locks.lock("rotation").acquire()) {
-                var pool = context.getBean(HikariDataSource.class);
-                pool.setUsername("second");
-                pool.setPassword("second");
-                execute.accept(revoke);
-                if (driver.equals("mariadb")) {
-                  String sessions =
-                      "SELECT id FROM information_schema.processlist WHERE user = 'first'";
-                  admin
-                      .queryForList(sessions, Long.class)
-                      .forEach(it -> admin.execute("KILL " + it));
-                }
-                Application.until(
-                    () -> catchThrowable(() -> guard.extend(Duration.ofMinutes(1))) == null);
-                locks.lock("after the rotation").run(Guard::check);
-              }
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          try (Guard guard = locks.lock("rotation").acquire()) {
+            var pool = context.getBean(HikariDataSource.class);
+            pool.setUsername("second");
+            pool.setPassword("second");
+            execute.accept(revoke);
+            if (driver.equals("mariadb")) {
+              String sessions =
+                  "SELECT id FROM information_schema.processlist WHERE user = 'first'";
+              admin.queryForList(sessions, Long.class).forEach(it -> admin.execute("KILL " + it));
+            }
+            Application.until(
+                () -> catchThrowable(() -> guard.extend(Duration.ofMinutes(1))) == null);
+            locks.lock("after the rotation").run(Guard::check);
+          }
+        });
   }
 
   /** Vault revokes a user's privileges, but leaves its connections open. */
@@ -323,18 +317,17 @@ class SettingsTest {
       }
     }
     runner("leasehold.store=datasource $DS.username=retired $DS.password=retired $DS.url=" + url)
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              try (Guard guard = locks.lock("revocation").acquire()) {
-                var pool = context.getBean(HikariDataSource.class);
-                pool.setUsername("successor");
-                pool.setPassword("successor");
-                execute.accept(revoke);
-                guard.extend(Duration.ofMinutes(1));
-                locks.lock("after the revocation").run(Guard::check);
-              }
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          try (Guard guard = locks.lock("revocation").acquire()) {
+            var pool = context.getBean(HikariDataSource.class);
+            pool.setUsername("successor");
+            pool.setPassword("successor");
+            execute.accept(revoke);
+            guard.extend(Duration.ofMinutes(1));
+            locks.lock("after the revocation").run(Guard::check);
+          }
+        });
   }
 
   private static void assertRefused(Throwable failure, String reason) {

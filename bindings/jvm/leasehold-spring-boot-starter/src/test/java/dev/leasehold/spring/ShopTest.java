@@ -65,11 +65,9 @@ class ShopTest {
       String owner = locks.inspect("accounts/7").holders().get(0).owner();
       a.signal("STOP");
       List<Future<Integer>> meanwhile = deposit(20, b);
-      until(
-          () ->
-              locks.inspect("accounts/7").holders().stream()
-                      .anyMatch(it -> !it.owner().equals(owner))
-                  || meanwhile.get(0).isDone());
+      until(() ->
+          locks.inspect("accounts/7").holders().stream().anyMatch(it -> !it.owner().equals(owner))
+              || meanwhile.get(0).isDone());
       a.send("go on");
       a.signal("CONT");
       assertThat(late.get()).isEqualTo(LOST);

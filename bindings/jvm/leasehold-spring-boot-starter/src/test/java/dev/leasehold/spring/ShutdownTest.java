@@ -46,23 +46,22 @@ class ShutdownTest {
     var isDestroyed = new AtomicBoolean();
     runner
         .withPropertyValues("leasehold.shutdown-timeout=5m")
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              var beans = context.getBeanFactory();
-              DisposableBean pool = () -> isDestroyed.set(true);
-              ((DefaultListableBeanFactory) beans).registerDisposableBean("pool", pool);
-              Guard work = locks.lock("a").acquire();
-              var closing = new Thread(context::close);
-              closing.start();
-              until(() -> closing.getState() == Thread.State.TIMED_WAITING);
-              locks.lock("one of its items").run(Guard::check);
-              assertThat(work.isHeld()).isTrue();
-              assertThat(isDestroyed).isFalse();
-              work.close();
-              closing.join();
-              assertThatThrownBy(locks::ping).isInstanceOf(ClientClosedException.class);
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          var beans = context.getBeanFactory();
+          DisposableBean pool = () -> isDestroyed.set(true);
+          ((DefaultListableBeanFactory) beans).registerDisposableBean("pool", pool);
+          Guard work = locks.lock("a").acquire();
+          var closing = new Thread(context::close);
+          closing.start();
+          until(() -> closing.getState() == Thread.State.TIMED_WAITING);
+          locks.lock("one of its items").run(Guard::check);
+          assertThat(work.isHeld()).isTrue();
+          assertThat(isDestroyed).isFalse();
+          work.close();
+          closing.join();
+          assertThatThrownBy(locks::ping).isInstanceOf(ClientClosedException.class);
+        });
   }
 
   @Test
@@ -73,28 +72,26 @@ class ShutdownTest {
             runner.withUserConfiguration(OwnClient.class),
             runner.withBean(Leasehold.class, () -> Leasehold.connect("memory:")))) {
       it.withPropertyValues("leasehold.shutdown-timeout=1ms")
-          .run(
-              context -> {
-                Leasehold locks = context.getBean(Leasehold.class);
-                try (Guard work = locks.lock("a").acquire()) {
-                  context.close();
-                  work.check();
-                }
-                until(() -> catchThrowable(locks::ping) instanceof ClientClosedException);
-              });
+          .run(context -> {
+            Leasehold locks = context.getBean(Leasehold.class);
+            try (Guard work = locks.lock("a").acquire()) {
+              context.close();
+              work.check();
+            }
+            until(() -> catchThrowable(locks::ping) instanceof ClientClosedException);
+          });
     }
   }
 
   @Test
   void aContextThatIsStoppedCanStartAgain() {
-    runner.run(
-        context -> {
-          context.stop();
-          context.start();
-          try (Guard guard = context.getBean(Leasehold.class).lock("a").acquire()) {
-            assertThat(guard.isHeld()).isTrue();
-          }
-        });
+    runner.run(context -> {
+      context.stop();
+      context.start();
+      try (Guard guard = context.getBean(Leasehold.class).lock("a").acquire()) {
+        assertThat(guard.isHeld()).isTrue();
+      }
+    });
   }
 
   @Test
@@ -103,35 +100,32 @@ class ShutdownTest {
     runner
         .withPropertyValues("leasehold.shutdown-timeout=0s")
         .withBean(ThreadPoolTaskExecutor.class, () -> executor)
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              CompletableFuture<Boolean> task =
-                  executor.submitCompletable(
-                      () -> {
-                        until(executor.getThreadPoolExecutor()::isShutdown);
-                        return locks.lock("a").call(Guard::isHeld);
-                      });
-              context.close();
-              assertThat(task).isCompletedWithValue(true);
-              assertThatThrownBy(locks::ping).isInstanceOf(ClientClosedException.class);
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          CompletableFuture<Boolean> task =
+              executor.submitCompletable(() -> {
+                until(executor.getThreadPoolExecutor()::isShutdown);
+                return locks.lock("a").call(Guard::isHeld);
+              });
+          context.close();
+          assertThat(task).isCompletedWithValue(true);
+          assertThatThrownBy(locks::ping).isInstanceOf(ClientClosedException.class);
+        });
   }
 
   @Test
   void aThreadThatWasInterruptedStillWaitsForTheLastRelease() {
-    runner.run(
-        context -> {
-          Leasehold locks = context.getBean(Leasehold.class);
-          Guard work = locks.lock("a").acquire();
-          context.addApplicationListener(closed -> Thread.currentThread().interrupt());
-          var closing = new Thread(context::close);
-          closing.start();
-          until(() -> !closing.isAlive() || closing.getState() == Thread.State.TIMED_WAITING);
-          assertThat(closing.isAlive()).isTrue();
-          work.close();
-          closing.join();
-        });
+    runner.run(context -> {
+      Leasehold locks = context.getBean(Leasehold.class);
+      Guard work = locks.lock("a").acquire();
+      context.addApplicationListener(closed -> Thread.currentThread().interrupt());
+      var closing = new Thread(context::close);
+      closing.start();
+      until(() -> !closing.isAlive() || closing.getState() == Thread.State.TIMED_WAITING);
+      assertThat(closing.isAlive()).isTrue();
+      work.close();
+      closing.join();
+    });
   }
 
   /** Another process holds the locks "feed" and "busy" on Redis. */
@@ -154,25 +148,23 @@ class ShutdownTest {
         "5m",
         it ->
             it.withBean(ThreadPoolTaskExecutor.class, () -> executor)
-                .run(
-                    context -> {
-                      Leasehold locks = context.getBean(Leasehold.class);
-                      var candidate = locks.election("feed").candidate("standby");
-                      Future<Guard> blocking = executor.submit(candidate::acquire);
-                      Future<Guard> async = candidate.acquireAsync();
-                      Guard work = locks.lock("a").acquire();
-                      Future<Boolean> next =
-                          executor.submit(() -> locks.lock("a").call(Guard::isHeld));
-                      until(() -> locks.inspect("feed").waiting() == 2);
-                      var closing = new Thread(context::close);
-                      closing.start();
-                      try (work) {
-                        assertEnded(blocking, async);
-                        assertEnded(locks.election("vacant").candidate("late").acquireAsync());
-                      }
-                      assertThat(next.get()).isTrue();
-                      closing.join();
-                    }));
+                .run(context -> {
+                  Leasehold locks = context.getBean(Leasehold.class);
+                  var candidate = locks.election("feed").candidate("standby");
+                  Future<Guard> blocking = executor.submit(candidate::acquire);
+                  Future<Guard> async = candidate.acquireAsync();
+                  Guard work = locks.lock("a").acquire();
+                  Future<Boolean> next = executor.submit(() -> locks.lock("a").call(Guard::isHeld));
+                  until(() -> locks.inspect("feed").waiting() == 2);
+                  var closing = new Thread(context::close);
+                  closing.start();
+                  try (work) {
+                    assertEnded(blocking, async);
+                    assertEnded(locks.election("vacant").candidate("late").acquireAsync());
+                  }
+                  assertThat(next.get()).isTrue();
+                  closing.join();
+                }));
   }
 
   @Test
@@ -182,14 +174,13 @@ class ShutdownTest {
         "1ms",
         it ->
             it.withBean(ThreadPoolTaskExecutor.class, () -> executor)
-                .run(
-                    context -> {
-                      Leasehold locks = context.getBean(Leasehold.class);
-                      Future<?> task = executor.submit(locks.lock("busy").asJavaLock()::lock);
-                      until(() -> locks.inspect("busy").waiting() == 1);
-                      context.close();
-                      assertThatThrownBy(task::get).hasMessageContaining("shutdown-timeout");
-                    }));
+                .run(context -> {
+                  Leasehold locks = context.getBean(Leasehold.class);
+                  Future<?> task = executor.submit(locks.lock("busy").asJavaLock()::lock);
+                  until(() -> locks.inspect("busy").waiting() == 1);
+                  context.close();
+                  assertThatThrownBy(task::get).hasMessageContaining("shutdown-timeout");
+                }));
   }
 
   @Test
@@ -199,14 +190,12 @@ class ShutdownTest {
     whileAnotherHolds(
         "1ms",
         it ->
-            it.run(
-                context -> {
-                  Leasehold locks = context.getBean(Leasehold.class);
-                  DisposableBean late =
-                      () -> failure.set(catchThrowable(locks.lock("busy")::acquire));
-                  ((DefaultListableBeanFactory) context.getBeanFactory())
-                      .registerDisposableBean("late", late);
-                }));
+            it.run(context -> {
+              Leasehold locks = context.getBean(Leasehold.class);
+              DisposableBean late = () -> failure.set(catchThrowable(locks.lock("busy")::acquire));
+              ((DefaultListableBeanFactory) context.getBeanFactory())
+                  .registerDisposableBean("late", late);
+            }));
     assertThat(failure.get()).hasMessageContaining("shutdown-timeout");
   }
 

@@ -53,13 +53,10 @@ class StarterTest {
     for (String url : List.of("", "${UNSET}", "rediz://user:secret@127.0.0.1")) {
       withoutUrl
           .withPropertyValues("leasehold.url=" + url)
-          .run(
-              context -> {
-                assertThat(context)
-                    .getFailure()
-                    .hasRootCauseInstanceOf(InvalidArgumentException.class);
-                assertThat(context).getFailure().hasMessageNotContaining("secret");
-              });
+          .run(context -> {
+            assertThat(context).getFailure().hasRootCauseInstanceOf(InvalidArgumentException.class);
+            assertThat(context).getFailure().hasMessageNotContaining("secret");
+          });
     }
     withoutUrl.run(it -> assertThat(it).getFailure().hasMessageContaining("leasehold.url is not"));
   }
@@ -72,18 +69,16 @@ class StarterTest {
             "leasehold.default-label=property",
             "leasehold.token-base=4000000000000000")
         .withBean(LeaseholdCustomizer.class, () -> builder -> builder.defaultLabel("customizer"))
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              try (Guard guard = locks.lock("a").acquire()) {
-                assertThat(guard.ttl()).hasMinutes(7);
-                assertThat(guard.fencingToken()).isGreaterThan(4_000_000_000_000_000L);
-                assertThat(locks.inspect("a").holders().get(0).description())
-                    .contains("customizer");
-              }
-              assertThat(context.getBean(LeaseholdProperties.class).toString())
-                  .doesNotContain("memory");
-            });
+        .run(context -> {
+          Leasehold locks = context.getBean(Leasehold.class);
+          try (Guard guard = locks.lock("a").acquire()) {
+            assertThat(guard.ttl()).hasMinutes(7);
+            assertThat(guard.fencingToken()).isGreaterThan(4_000_000_000_000_000L);
+            assertThat(locks.inspect("a").holders().get(0).description()).contains("customizer");
+          }
+          assertThat(context.getBean(LeaseholdProperties.class).toString())
+              .doesNotContain("memory");
+        });
   }
 
   @Test
@@ -94,14 +89,13 @@ class StarterTest {
             "leasehold.connect-timeout=3m",
             "leasehold.call-timeout=4m",
             "leasehold.shedlock.interrupt-on-loss=true")
-        .run(
-            context -> {
-              LeaseholdProperties it = context.getBean(LeaseholdProperties.class);
-              assertThat(List.of(it.defaultWait(), it.connectTimeout(), it.callTimeout()))
-                  .map(Duration::toMinutes)
-                  .containsExactly(2L, 3L, 4L);
-              assertThat(it.shedlock().interruptOnLoss()).isTrue();
-            });
+        .run(context -> {
+          LeaseholdProperties it = context.getBean(LeaseholdProperties.class);
+          assertThat(List.of(it.defaultWait(), it.connectTimeout(), it.callTimeout()))
+              .map(Duration::toMinutes)
+              .containsExactly(2L, 3L, 4L);
+          assertThat(it.shedlock().interruptOnLoss()).isTrue();
+        });
   }
 
   @Test
@@ -117,22 +111,20 @@ class StarterTest {
         .withBean(Leasehold.class, () -> Leasehold.connect("memory:"))
         .withBean(LockProvider.class, () -> configuration -> Optional.empty())
         .withBean(DefaultLockRegistry.class)
-        .run(
-            it ->
-                assertThat(it)
-                    .hasSingleBean(Leasehold.class)
-                    .hasSingleBean(LockProvider.class)
-                    .hasSingleBean(LockRegistry.class));
+        .run(it ->
+            assertThat(it)
+                .hasSingleBean(Leasehold.class)
+                .hasSingleBean(LockProvider.class)
+                .hasSingleBean(LockRegistry.class));
     runner
         .withClassLoader(
             new FilteredClassLoader("net.javacrumbs", "org.springframework.integration"))
         .withPropertyValues("management.health.defaults.enabled=false")
-        .run(
-            it ->
-                assertThat(it)
-                    .doesNotHaveBean(LockProvider.class)
-                    .doesNotHaveBean(LockRegistry.class)
-                    .doesNotHaveBean(HEALTH));
+        .run(it ->
+            assertThat(it)
+                .doesNotHaveBean(LockProvider.class)
+                .doesNotHaveBean(LockRegistry.class)
+                .doesNotHaveBean(HEALTH));
   }
 
   @Test
@@ -140,57 +132,53 @@ class StarterTest {
     runner
         .withPropertyValues(
             "leasehold.shedlock.keep-alive=true", "leasehold.shedlock.fast-recovery=true")
-        .run(
-            context -> {
-              var job = new LockConfiguration(Instant.now(), "a", Duration.ZERO, Duration.ZERO);
-              var lock = context.getBean(LeaseholdLockProvider.class).lock(job).orElseThrow();
-              lock = lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow();
-              assertThat(LeaseholdLockProvider.currentGuard().remaining())
-                  .isLessThan(Duration.ofMinutes(1));
-              lock.unlock();
-            });
+        .run(context -> {
+          var job = new LockConfiguration(Instant.now(), "a", Duration.ZERO, Duration.ZERO);
+          var lock = context.getBean(LeaseholdLockProvider.class).lock(job).orElseThrow();
+          lock = lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow();
+          assertThat(LeaseholdLockProvider.currentGuard().remaining())
+              .isLessThan(Duration.ofMinutes(1));
+          lock.unlock();
+        });
   }
 
   @Test
   void theRegistrysLocksAreReentrantAndExcludeOtherThreads() {
-    runner.run(
-        context -> {
-          LeaseholdLockRegistry registry = context.getBean(LeaseholdLockRegistry.class);
-          registry.obtain("a").lock();
-          assertThat(registry.obtain("a").tryLock()).isTrue();
-          registry.obtain("a").unlock();
-          assertThat(CompletableFuture.supplyAsync(registry.obtain("a")::tryLock).get()).isFalse();
-          registry.obtain("a").unlock();
-          assertThat(context.getBean(Leasehold.class).list("")).isEmpty();
-          assertThatThrownBy(() -> registry.obtain(new Object())).hasMessageContaining("String");
-        });
+    runner.run(context -> {
+      LeaseholdLockRegistry registry = context.getBean(LeaseholdLockRegistry.class);
+      registry.obtain("a").lock();
+      assertThat(registry.obtain("a").tryLock()).isTrue();
+      registry.obtain("a").unlock();
+      assertThat(CompletableFuture.supplyAsync(registry.obtain("a")::tryLock).get()).isFalse();
+      registry.obtain("a").unlock();
+      assertThat(context.getBean(Leasehold.class).list("")).isEmpty();
+      assertThatThrownBy(() -> registry.obtain(new Object())).hasMessageContaining("String");
+    });
   }
 
   @Test
   void metricsAreGroupedByPrefix() {
     runner
         .withPropertyValues("leasehold.metric-groups=invoices/")
-        .run(
-            context -> {
-              var meters = new SimpleMeterRegistry();
-              context.getBean(MeterBinder.class).bindTo(meters);
-              context.getBean(Leasehold.class).lock("invoices/42").acquire().close();
-              context.getBean(Leasehold.class).lock("report").acquire().close();
-              until(() -> meters.find("leasehold.hold").timers().size() == 2);
-              assertThat(meters.find("leasehold.hold").timers())
-                  .extracting(it -> it.getId().getTag("group"))
-                  .containsExactlyInAnyOrder("invoices/", "other");
-            });
+        .run(context -> {
+          var meters = new SimpleMeterRegistry();
+          context.getBean(MeterBinder.class).bindTo(meters);
+          context.getBean(Leasehold.class).lock("invoices/42").acquire().close();
+          context.getBean(Leasehold.class).lock("report").acquire().close();
+          until(() -> meters.find("leasehold.hold").timers().size() == 2);
+          assertThat(meters.find("leasehold.hold").timers())
+              .extracting(it -> it.getId().getTag("group"))
+              .containsExactlyInAnyOrder("invoices/", "other");
+        });
   }
 
   @Test
   void healthIsThatOfAPing() {
-    runner.run(
-        context -> {
-          assertThat(health(context.getBean(HEALTH))).startsWith("UP");
-          context.getBean(Leasehold.class).close();
-          assertThat(health(context.getBean(HEALTH))).startsWith("DOWN");
-        });
+    runner.run(context -> {
+      assertThat(health(context.getBean(HEALTH))).startsWith("UP");
+      context.getBean(Leasehold.class).close();
+      assertThat(health(context.getBean(HEALTH))).startsWith("DOWN");
+    });
   }
 
   @Test
@@ -200,15 +188,13 @@ class StarterTest {
             "leasehold.url=" + Application.REDIS,
             "leasehold.username=nobody",
             "leasehold.password=secret");
-    denied.run(
-        context -> {
-          until(
-              () -> log.getAll().contains("ERROR StartupCheck: no lock can be acquired: redis://"));
-          assertThat(health(context.getBean(HEALTH))).contains("store=" + Application.REDIS);
-          assertThat(log)
-              .contains("INFO StartupCheck: the lock store is redis://")
-              .doesNotContain("secret");
-        });
+    denied.run(context -> {
+      until(() -> log.getAll().contains("ERROR StartupCheck: no lock can be acquired: redis://"));
+      assertThat(health(context.getBean(HEALTH))).contains("store=" + Application.REDIS);
+      assertThat(log)
+          .contains("INFO StartupCheck: the lock store is redis://")
+          .doesNotContain("secret");
+    });
     denied
         .withPropertyValues("leasehold.fail-fast=true")
         .run(it -> assertThat(it).getFailure().isInstanceOf(PermissionDeniedException.class));
@@ -218,12 +204,11 @@ class StarterTest {
   void aPrivateStoreGetsAWarningOutsideTests(CapturedOutput log) {
     runner.run(context -> assertThat(log).contains("INFO StartupCheck: the lock store is memory:"));
     var outsideTests =
-        new Thread(
-            () ->
-                new SpringApplicationBuilder(LeaseholdAutoConfiguration.class)
-                    .properties("leasehold.url=memory:", "spring.main.web-application-type=none")
-                    .run()
-                    .close());
+        new Thread(() ->
+            new SpringApplicationBuilder(LeaseholdAutoConfiguration.class)
+                .properties("leasehold.url=memory:", "spring.main.web-application-type=none")
+                .run()
+                .close());
     outsideTests.start();
     until(() -> !outsideTests.isAlive());
     assertThat(log).containsOnlyOnce("WARN StartupCheck: the lock store is memory:");
@@ -233,11 +218,8 @@ class StarterTest {
   void aMinimumHoldThatCannotWorkFailsTheStartup() {
     runner
         .withUserConfiguration(Weekly.class)
-        .run(
-            it ->
-                assertThat(it)
-                    .getFailure()
-                    .hasMessageContainingAll("Weekly.run", "lockAtLeastFor"));
+        .run(it ->
+            assertThat(it).getFailure().hasMessageContainingAll("Weekly.run", "lockAtLeastFor"));
   }
 
   @EnableSchedulerLock(defaultLockAtMostFor = "7d")

@@ -116,14 +116,13 @@ class TransactionsTest {
   @Test
   void aLossIsThrownOnlyIfTheTransactionIsRolledBack() throws Exception {
     String update = "UPDATE accounts SET balance = 5";
-    assertThatThrownBy(
-            () ->
-                fenced.executeWithoutResult(
-                    locks.lock("a"),
-                    guard -> {
-                      jdbc.update(update);
-                      lose(guard);
-                    }))
+    assertThatThrownBy(() ->
+            fenced.executeWithoutResult(
+                locks.lock("a"),
+                guard -> {
+                  jdbc.update(update);
+                  lose(guard);
+                }))
         .isInstanceOf(LockLostException.class);
     assertThat(balance()).isZero();
     fenced.executeWithoutResult(
@@ -137,10 +136,9 @@ class TransactionsTest {
 
   @Test
   void executeRefusesToJoinATransaction() {
-    transactions.executeWithoutResult(
-        status ->
-            assertThatThrownBy(() -> accounts.deposit(7, 1))
-                .isInstanceOf(IllegalTransactionStateException.class));
+    transactions.executeWithoutResult(status ->
+        assertThatThrownBy(() -> accounts.deposit(7, 1))
+            .isInstanceOf(IllegalTransactionStateException.class));
   }
 
   @Test
@@ -151,12 +149,11 @@ class TransactionsTest {
     try (Guard guard = locks.lock("a").acquire()) {
       assertThatThrownBy(() -> fenced.claim(guard))
           .isInstanceOf(IllegalTransactionStateException.class);
-      transactions.executeWithoutResult(
-          status -> {
-            assertThatThrownBy(() -> other.claim(guard))
-                .isInstanceOf(IllegalTransactionStateException.class);
-            proxy.claim(guard);
-          });
+      transactions.executeWithoutResult(status -> {
+        assertThatThrownBy(() -> other.claim(guard))
+            .isInstanceOf(IllegalTransactionStateException.class);
+        proxy.claim(guard);
+      });
     }
   }
 

@@ -244,13 +244,12 @@ class WithLockTest {
   void aMethodThatCannotBeLockedIsRefusedByName() {
     assertThat(Unsupported.class.getDeclaredMethods())
         .hasSize(12)
-        .allSatisfy(
-            method -> {
-              WithLock it = AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class);
-              UnaryOperator<String> resolve = context.getEnvironment()::resolvePlaceholders;
-              assertThatThrownBy(() -> LockedMethod.of(method, Unsupported.class, it, resolve))
-                  .hasMessageContaining("Unsupported." + method.getName());
-            });
+        .allSatisfy(method -> {
+          WithLock it = AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class);
+          UnaryOperator<String> resolve = context.getEnvironment()::resolvePlaceholders;
+          assertThatThrownBy(() -> LockedMethod.of(method, Unsupported.class, it, resolve))
+              .hasMessageContaining("Unsupported." + method.getName());
+        });
   }
 
   @Lazy
@@ -332,11 +331,8 @@ class WithLockTest {
           .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
           .withPropertyValues("leasehold.url=memory:")
           .withUserConfiguration(bean)
-          .run(
-              it ->
-                  assertThat(it)
-                      .getFailure()
-                      .hasMessageContaining("@WithLock on " + bean.getName()));
+          .run(it ->
+              assertThat(it).getFailure().hasMessageContaining("@WithLock on " + bean.getName()));
     }
   }
 }

@@ -17,16 +17,14 @@ public final class Containers {
    * or else the value itself} Nulls are left out.
    */
   public static List<?> contents(@Nullable Object value) {
-    if (value instanceof Object[] elements) {
-      return Arrays.stream(elements).filter(Objects::nonNull).toList();
-    } else if (value instanceof Optional<?> it) {
-      return it.stream().toList();
-    } else if (value instanceof Collection<?> it && ownsItsElements(it)) {
-      return contents(it.toArray());
-    } else if (value instanceof Map<?, ?> it && ownsItsElements(it)) {
-      return contents(it.values().toArray());
-    }
-    return value == null ? List.of() : List.of(value);
+    return switch (value) {
+      case null -> List.of();
+      case Object[] elements -> Arrays.stream(elements).filter(Objects::nonNull).toList();
+      case Optional<?> it -> it.stream().toList();
+      case Collection<?> it when ownsItsElements(it) -> contents(it.toArray());
+      case Map<?, ?> it when ownsItsElements(it) -> contents(it.values().toArray());
+      default -> List.of(value);
+    };
   }
 
   /** Reading another library's collection, or a view that may wrap one, can query a database. */

@@ -97,7 +97,7 @@ public final class RedisClaim {
   }
 
   private @Nullable Object admit(List<byte[]> commands) {
-    String mark = keys.get(0);
+    String mark = keys.getFirst();
     try (Caller caller = Caller.take()) {
       List<byte[]> arguments = new ArrayList<>();
       arguments.add(encode(token));
@@ -144,23 +144,24 @@ public final class RedisClaim {
   }
 
   private static byte[] encode(@Nullable Object word) {
-    if (word instanceof byte[] bytes) {
-      return bytes;
-    }
-    if (word instanceof CharSequence || word instanceof Number) {
-      return word.toString().getBytes(UTF_8);
-    }
-    throw new InvalidArgumentException(
-        "a command takes strings, numbers and byte[], not "
-            + (word == null ? "null" : word.getClass().getName()),
-        "serialize each value, and pass each command as an argument of its own");
+    return switch (word) {
+      case byte[] bytes -> bytes;
+      case CharSequence text -> text.toString().getBytes(UTF_8);
+      case Number number -> number.toString().getBytes(UTF_8);
+      case null, default ->
+          throw new InvalidArgumentException(
+              "a command takes strings, numbers and byte[], not "
+                  + (word == null ? "null" : word.getClass().getName()),
+              "serialize each value, and pass each command as an argument of its own");
+    };
   }
 
   private static @Nullable Object decode(@Nullable Object reply) {
-    if (reply instanceof byte[] bytes) {
-      return new String(bytes, UTF_8);
-    }
-    return reply instanceof List<?> replies ? decodeAll(replies) : reply;
+    return switch (reply) {
+      case byte[] bytes -> new String(bytes, UTF_8);
+      case List<?> replies -> decodeAll(replies);
+      case null, default -> reply;
+    };
   }
 
   private static List<@Nullable Object> decodeAll(List<?> replies) {

@@ -49,12 +49,11 @@ final class DataSourceAddress {
     }
     JdbcUrl url =
         JdbcUrl.of(text)
-            .orElseThrow(
-                () ->
-                    new InvalidArgumentException(
-                        "leasehold.store=datasource needs a URL that begins with jdbc:postgresql://,"
-                            + " jdbc:mysql:// or jdbc:mariadb://",
-                        USE_URL + "; with Testcontainers, use @ServiceConnection"))
+            .orElseThrow(() ->
+                new InvalidArgumentException(
+                    "leasehold.store=datasource needs a URL that begins with jdbc:postgresql://,"
+                        + " jdbc:mysql:// or jdbc:mariadb://",
+                    USE_URL + "; with Testcontainers, use @ServiceConnection"))
             .withProperties(
                 pool.flatMap(it -> it.get("getDataSourceProperties"))
                     .<Map<?, ?>>map(it -> (Map<?, ?>) it.value())
@@ -83,11 +82,10 @@ final class DataSourceAddress {
             context,
             "org.springframework.boot.jdbc.autoconfigure.JdbcConnectionDetails",
             "org.springframework.boot.autoconfigure.jdbc.JdbcConnectionDetails")
-        .orElseThrow(
-            () ->
-                new InvalidArgumentException(
-                    "leasehold.store=datasource finds no connection details",
-                    "set spring.datasource.url, or " + USE_URL));
+        .orElseThrow(() ->
+            new InvalidArgumentException(
+                "leasehold.store=datasource finds no connection details",
+                "set spring.datasource.url, or " + USE_URL));
   }
 
   private static final class Hikari {

@@ -146,13 +146,12 @@ final class GracefulShutdown
   @Override
   public void stop() {
     List<Guard> running = isClosing ? List.of(guards.toArray(new Guard[0])) : List.of();
-    patiently(
-        () -> {
-          long began = System.nanoTime();
-          while (running.stream().anyMatch(Guard::isHeld) && since(began).compareTo(patience) < 0) {
-            Thread.sleep(POLL_INTERVAL.toMillis());
-          }
-        });
+    patiently(() -> {
+      long began = System.nanoTime();
+      while (running.stream().anyMatch(Guard::isHeld) && since(began).compareTo(patience) < 0) {
+        Thread.sleep(POLL_INTERVAL);
+      }
+    });
   }
 
   @Override
@@ -177,7 +176,7 @@ final class GracefulShutdown
       LOG.warn("locks that could not be released expire with their TTL", failure);
     } finally {
       // Unless it is closed by now. The process may outlive its context, as in a servlet container.
-      var unused = client.drainAsync(Duration.ofDays(1));
+      var _ = client.drainAsync(Duration.ofDays(1));
     }
   }
 

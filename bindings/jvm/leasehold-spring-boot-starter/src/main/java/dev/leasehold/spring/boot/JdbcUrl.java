@@ -64,12 +64,11 @@ final class JdbcUrl {
     if (!prefersUrl() && !query.isEmpty()) {
       options.add(query);
     }
-    properties.forEach(
-        (name, it) -> {
-          String value = it.toString();
-          boolean isLiteral = driver.equals("mariadb") && !value.contains("&");
-          options.add(name + "=" + (isLiteral ? value : encode(value)));
-        });
+    properties.forEach((name, it) -> {
+      String value = it.toString();
+      boolean isLiteral = driver.equals("mariadb") && !value.contains("&");
+      options.add(name + "=" + (isLiteral ? value : encode(value)));
+    });
     if (prefersUrl() && !query.isEmpty()) {
       options.add(query);
     }

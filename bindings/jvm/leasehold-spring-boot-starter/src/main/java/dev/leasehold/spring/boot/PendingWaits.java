@@ -23,11 +23,7 @@ final class PendingWaits {
   private final ScheduledThreadPoolExecutor timer =
       new ScheduledThreadPoolExecutor(
           1,
-          task -> {
-            var thread = new Thread(task, "leasehold-shutdown");
-            thread.setDaemon(true);
-            return thread;
-          },
+          Thread.ofPlatform().name("leasehold-shutdown").daemon().factory(),
           new ThreadPoolExecutor.DiscardPolicy());
 
   private boolean isLimited;
@@ -40,7 +36,7 @@ final class PendingWaits {
     synchronized (this) {
       if (!isLimited) {
         waits.put(wait, isCandidate);
-        var unused = wait.whenComplete((nothing, failure) -> remove(wait));
+        var _ = wait.whenComplete((_, _) -> remove(wait));
         return;
       }
     }
@@ -73,8 +69,7 @@ final class PendingWaits {
     } else {
       String message =
           "this application is shutting down, and leasehold.shutdown-timeout has passed";
-      var unused =
-          timer.schedule(() -> fail(wait, message), MILLISECONDS.convert(delay), MILLISECONDS);
+      var _ = timer.schedule(() -> fail(wait, message), MILLISECONDS.convert(delay), MILLISECONDS);
     }
   }
 

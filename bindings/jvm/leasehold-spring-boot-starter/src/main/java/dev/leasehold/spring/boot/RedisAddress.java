@@ -26,11 +26,10 @@ final class RedisAddress {
                 context,
                 "org.springframework.boot.data.redis.autoconfigure.DataRedisConnectionDetails",
                 "org.springframework.boot.autoconfigure.data.redis.RedisConnectionDetails")
-            .orElseThrow(
-                () ->
-                    new InvalidArgumentException(
-                        "leasehold.store=redis finds no connection details",
-                        "add spring-boot-starter-data-redis, or " + USE_URL));
+            .orElseThrow(() ->
+                new InvalidArgumentException(
+                    "leasehold.store=redis finds no connection details",
+                    "add spring-boot-starter-data-redis, or " + USE_URL));
     // In Spring Boot's order of precedence.
     Optional<Details> sentinel = details.get("getSentinel");
     Optional<Details> cluster = details.get("getCluster");
@@ -76,7 +75,7 @@ final class RedisAddress {
     if (readable.isEmpty() && !factories.isEmpty() && isDefault) {
       throw new InvalidArgumentException(
           "leasehold.store=redis cannot read the settings of the RedisConnectionFactory %s, and would lock on each host's own localhost"
-              .formatted(factories.get(0).value().getClass().getName()),
+              .formatted(factories.getFirst().value().getClass().getName()),
           "set spring.data.redis.host, or " + USE_URL);
     } else if (!readable.isEmpty() && readable.stream().noneMatch(agrees)) {
       throw new InvalidArgumentException(

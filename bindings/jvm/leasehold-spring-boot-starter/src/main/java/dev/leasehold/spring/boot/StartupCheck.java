@@ -25,9 +25,7 @@ record StartupCheck(ObjectProvider<Leasehold> clients, boolean failFast)
       if (failFast) {
         ping(client);
       } else {
-        var thread = new Thread(() -> report(client), "leasehold-startup-check");
-        thread.setDaemon(true);
-        thread.start();
+        Thread.ofPlatform().name("leasehold-startup-check").daemon().start(() -> report(client));
       }
     }
   }
