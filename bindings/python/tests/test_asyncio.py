@@ -2,6 +2,7 @@ import asyncio
 import gc
 import os
 import threading
+import time
 import unittest
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
@@ -276,6 +277,29 @@ class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
                 await asyncio.sleep(TIMEOUT)
                 self.fail("not cancelled")
         self.assertEqual(asyncio.current_task().cancelling(), 0)
+
+    async def test_a_cancellation_is_repeated_if_its_task_was_ready_to_run(self) -> None:
+        async def work() -> None:
+            self.locks.simulate_loss("job")
+            deadline = time.monotonic() + TIMEOUT
+            for _ in range(3):
+                with suppress(asyncio.CancelledError):
+                    while time.monotonic() < deadline:
+                        await asyncio.sleep(0)
+            try:
+                await asyncio.sleep(deadline - time.monotonic())
+            finally:
+                await asyncio.sleep(0.05)
+                cleaned.append(True)
+
+        for start in (lambda it: it, asyncio.create_task):
+            cleaned: list[bool] = []
+            with self.subTest(start=start):
+                with self.assertRaises(Lost) as raised:
+                    async with self.locks.lock("job"):
+                        await start(work())
+                self.assertIsInstance(raised.exception.__cause__, asyncio.CancelledError)
+                self.assertEqual((cleaned, asyncio.current_task().cancelling()), ([True], 0))
 
 
 class Loops(Case):

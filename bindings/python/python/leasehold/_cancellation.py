@@ -28,6 +28,10 @@ class Cancellation:
         message = _messages.setdefault(id(self._task), _Message("the lock was lost"))
         self._sent = weakref.ref(message, self._on_swallowed)
         self._task.cancel(message)
+        receiver = self._task
+        while hasattr(awaited := getattr(receiver, "_fut_waiter", None), "_fut_waiter"):
+            receiver = awaited
+        self._task.get_loop().call_soon(_drop_message, receiver)
 
     def _on_swallowed(self, _: object) -> None:
         with suppress(RuntimeError):  # the loop is closed
@@ -37,3 +41,9 @@ class Cancellation:
         if self._sent and not self._task.done():
             self._task.uncancel()
             self._send()
+
+
+def _drop_message(task: Any) -> None:
+    """A task that was ready to run when it was cancelled keeps the message after raising it."""
+    if isinstance(getattr(task, "_cancel_message", None), _Message) and not task._must_cancel:
+        task._cancel_message = None
