@@ -87,6 +87,16 @@ class Locks(Case):
         self.assertTrue(self.is_free("invoices/42"))
         self.assertRaises(RuntimeError, leasehold.current_guard)
 
+    def test_the_decorator_does_not_evaluate_annotations(self) -> None:
+        class Invoice:
+            id = 42
+
+            @self.locks.locked("invoices/{self.id}")
+            def merge(self, other: Invoice) -> list[str]:
+                return list(leasehold.current_guard().fencing_tokens)
+
+        self.assertEqual(Invoice().merge(Invoice()), ["invoices/42"])
+
     def test_a_loss_is_raised_with_the_error_of_the_body_and_logged(self):
         with self.assertLogs("leasehold", "ERROR") as logs:
             with self.assertRaises(Lost) as raised, self.locks.lock("logged"):
@@ -182,7 +192,7 @@ class Misuse(Case):
         done: Future[int] = Future()
         done.set_result(1)
         lazy = [Future(), map(str, [1]), filter(None, [1]), [done, Future()], {"a": Future()}]
-        for result in lazy:
+        for result in (*lazy, frozendict(a=Future())):
             self.assertRaisesRegex(TypeError, "after the release", identity, result)
         for result in (done, [done], (), {"a": [1]}, "text", range(3), iter([1])):
             self.assertIs(identity(result), result)

@@ -18,6 +18,7 @@ from string import Formatter
 from types import MethodType
 from typing import Any, Protocol, cast, overload
 from weakref import WeakSet
+lazy import annotationlib
 lazy import inspect
 
 from ._errors import Busy, Invalid
@@ -36,6 +37,7 @@ _DEFERRED = (
 # A subclass may replace these methods with a key of that name, or with a query.
 _COLLECTIONS: dict[type, Callable[[Any], Iterable[Any]]] = {
     dict: dict.values,
+    frozendict: frozendict.values,
     list: list.__iter__,
     tuple: tuple.__iter__,
     set: set.__iter__,
@@ -135,7 +137,9 @@ class SkippingDecorator(Protocol):
 def locked[F: Callable[..., Any]](
     work: F, templates: tuple[str, ...], make_lock: Callable[..., Lock], skip_if_busy: bool
 ) -> F:
-    is_async, signature = _is_async(work), inspect.signature(work)
+    is_async = _is_async(work)
+    # An annotation may name a class that is defined later, or only for the type checker.
+    signature = inspect.signature(work, annotation_format=annotationlib.Format.STRING)
     for template in templates:
         for _, field, _, _ in Formatter().parse(template):
             if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
