@@ -77,6 +77,7 @@ async fn the_provider_of_the_process_is_used_unchanged_and_none_is_installed() {
         }
         return;
     }
+    #[allow(deprecated, reason = "the library uses ring too")]
     let mut provider = ring::default_provider();
     provider.kx_groups = vec![ring::kx_group::SECP384R1, ring::kx_group::SECP256R1];
     provider.install_default().unwrap();

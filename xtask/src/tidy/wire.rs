@@ -71,7 +71,7 @@ fn mark(tree: &Tree) -> String {
     let meant = meant.filter(|line| !line.starts_with("--") && !line.starts_with("//"));
     let bytes = meant
         .filter(|line| !line.is_empty())
-        .flat_map(|line| line.bytes().chain([b'\n']));
+        .flat_map(|line| line.bytes().chain(*b"\n"));
     format!(
         "{MARK}{:016x} -->",
         bytes.fold(FNV_OFFSET, |hash, byte| {

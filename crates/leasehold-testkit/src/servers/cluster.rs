@@ -58,13 +58,13 @@ impl RedisCluster {
             let port = server.address().port().to_string();
             this.servers[0].cli(&["CLUSTER", "MEET", "127.0.0.1", &port]);
         }
-        for index in 0..primaries {
+        for (index, server) in this.servers[..primaries].iter().enumerate() {
             let slots: Vec<String> = part(index, primaries)
                 .map(|slot| slot.to_string())
                 .collect();
             let words = ["CLUSTER", "ADDSLOTS"].into_iter();
             let words: Vec<&str> = words.chain(slots.iter().map(String::as_str)).collect();
-            this.servers[index].cli(&words);
+            server.cli(&words);
         }
         let all = this.servers.len();
         let met = |server: &RedisServer| {

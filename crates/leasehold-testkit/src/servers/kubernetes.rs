@@ -271,6 +271,7 @@ impl KubernetesServer {
     }
 }
 
+#[allow(deprecated, reason = "the library uses ring too")]
 fn trusting(authority: &Authority) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::from_pem_file(authority.ca()));

@@ -163,7 +163,7 @@ impl Driver {
         let (given_up, cause) = shared.unconfirmed().clone();
         let cause = match pending.first() {
             Some(state) => Some(release::last_failure(state)),
-            None => Some(cause).filter(|_| given_up > before),
+            None => (given_up > before).then_some(cause),
         };
         let spent = shared.clock.now() - begun;
         // Job records get the remaining time, and cannot fail the shutdown.

@@ -62,8 +62,8 @@ fn in_child(store: File, name: &Name, owner: &Owner) -> ! {
     } else {
         c"false"
     };
-    nix::unistd::execvp(program, &[program]).unwrap();
-    unreachable!("exec returns only with an error")
+    let Err(error) = nix::unistd::execvp(program, &[program]);
+    panic!("exec has failed: {error}")
 }
 
 /// The answer, if it needs nobody else.

@@ -171,7 +171,7 @@ impl Members {
             for request in requests {
                 let _ = sender.send(request.clone());
             }
-            let sender = Some(sender).filter(|_| half_close == HalfClose::AfterResponses);
+            let sender = (half_close == HalfClose::AfterResponses).then_some(sender);
             let all = |request: Request<Outgoing<Q>>, mut grpc: Grpc<Channel>, path| async move {
                 let codec = ProstCodec::<Q, A>::default();
                 let answers = async {

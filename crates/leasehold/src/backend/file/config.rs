@@ -125,7 +125,9 @@ impl Config {
         let path = PathBuf::from(OsString::from_vec(path));
         // A directory that is really called `~` may already hold a store.
         Ok(Self::new(match (path.strip_prefix("~"), env::home_dir()) {
-            (Ok(rest), Some(home)) if rest != "" && !Path::new("~").is_dir() => home.join(rest),
+            (Ok(rest), Some(home)) if !rest.is_empty() && !Path::new("~").is_dir() => {
+                home.join(rest)
+            }
             _ => path,
         }))
     }

@@ -205,12 +205,11 @@ mod tests {
                 let mut member = Member::new(owner, mode, token, granted, end);
                 member.kept = share % 2 == 0;
                 member.note.clone_from(&note);
-                member.longest_promise =
-                    Some(Ttl::DEFAULT).filter(|_| note.is_none() && share % 4 > 1);
+                member.longest_promise = (note.is_none() && share % 4 > 1).then_some(Ttl::DEFAULT);
                 value.entry.members.push(member);
             } else {
                 let mut waiter = Waiter::new(owner, Mode::Read, Ttl::DEFAULT, at, end);
-                waiter.min_hold = Some(Duration::from_micros(share.into())).filter(|_| share > 0);
+                waiter.min_hold = (share > 0).then(|| Duration::from_micros(share.into()));
                 waiter.seq = share;
                 value.entry.queue.push(waiter);
             }

@@ -52,12 +52,12 @@ pub(in crate::driver) struct Retries(Arc<AtomicU32>);
 impl Retries {
     fn add(&self, weight: u32, limit: u32) {
         let add = |left: u32| Some(left.saturating_add(weight).min(limit));
-        let _ = self.0.fetch_update(Relaxed, Relaxed, add);
+        let _ = self.0.try_update(Relaxed, Relaxed, add);
     }
 
     pub(in crate::driver) fn take(self) -> bool {
         let take = |left: u32| left.checked_sub(1);
-        self.0.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.0.try_update(Relaxed, Relaxed, take).is_ok()
     }
 }
 

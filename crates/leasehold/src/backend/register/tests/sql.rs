@@ -127,7 +127,7 @@ impl Sql {
         let current = server.cells.read(change.key).await?;
         let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
         let take = |count: &AtomicU32| {
-            let taken = count.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1));
+            let taken = count.try_update(Relaxed, Relaxed, |it| it.checked_sub(1));
             taken.is_ok()
         };
         if take(&server.copies) {
