@@ -10,7 +10,7 @@ permissions:
 
 env:
   # The oldest Rust that Leasehold supports. Only the nightly workflow tries the newest.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.0
 
 jobs:
   test:
@@ -18,17 +18,18 @@ jobs:
     timeout-minutes: 60
     container:
       # The tested server versions are Debian 12's. Some tests create PID, mount and time namespaces.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.0-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v7
-      - uses: actions/setup-node@v7
-        with:
-          node-version: 20
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-version: 2.9.0-0
           init-shell: none
+      # Debian 12's own versions are too old.
+      - run: |
+          micromamba create -y -p /opt/tools -c conda-forge python=3.15 nodejs=26 openjdk=25 maven=3.10 go-nocgo=1.27
+          echo /opt/tools/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - run: rustc --version > .git/rustc-version
@@ -37,10 +38,8 @@ jobs:
         with:
           path: |
             /usr/local/cargo/registry
-            target/debug/.fingerprint
-            target/debug/build
-            target/debug/deps/*.*
-            !target/debug/deps/*leasehold*
+            target/debug/build/*
+            !target/debug/build/leasehold*
           key: dependencies-${{ hashFiles('.git/rustc-version', 'Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
       - run: bash .ci/run
 

@@ -10,7 +10,7 @@ permissions:
 
 env:
   # The oldest Rust that Leasehold supports. Only the job `newest` tries the newest.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.0
   # Each night tries new cases. To replay a failure, set this to the run's number.
   PROPTEST_RNG_SEED: ${{ github.run_number }}
 
@@ -56,34 +56,27 @@ jobs:
     timeout-minutes: 300
     container:
       # The tested server versions are Debian 12's. Some tests create PID, mount and time namespaces.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.0-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v7
         with:
           # Some tests build the previous release.
           fetch-depth: 0
-      - uses: actions/setup-node@v7
-        with:
-          node-version: 20
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-version: 2.9.0-0
           init-shell: none
+      # Debian 12's own versions are too old.
+      - run: |
+          micromamba create -y -p /opt/tools -c conda-forge python=3.15 nodejs=26 openjdk=25 maven=3.10 go-nocgo=1.27
+          echo /opt/tools/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: matrix.task == 'ci'
         run: |
           rustup component add clippy rustfmt
-          cargo install --locked cargo-deny@0.19.0
+          cargo install --locked cargo-deny@0.22.3
           cargo install --locked cargo-about@0.9.3 --features cli
-      # The deep tier builds etcd, and runs other languages' lock libraries against ours.
-      - if: matrix.task != 'ci'
-        uses: actions/setup-go@v7
-        with:
-          go-version-file: tests/servers/etcd/go.mod
-          cache: false
-      - if: matrix.task != 'ci'
-        run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven
       # The previous release's CLI never changes. It is saved before any test can fail.
       - if: endsWith(matrix.task, 'released') || contains(matrix.task, 'released-cli') || matrix.task == 'breaks'
         id: cli

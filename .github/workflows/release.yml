@@ -11,7 +11,7 @@ permissions:
 
 env:
   # The oldest Rust that Leasehold supports. Only the nightly workflow tries the newest.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.0
 
 jobs:
   check:

@@ -95,7 +95,7 @@ fn table(
 pub(crate) fn jvm() -> Result<Command> {
     let target = root().join("bindings/jvm/bench/target");
     let dependencies = fs::read_to_string(target.join("classpath"))?;
-    let mut java = Command::new(require("java-25"));
+    let mut java = Command::new(require("java"));
     // Its warnings about a shared performance file would go to the standard output.
     java.current_dir(target).arg("-XX:-UsePerfData");
     java.args(["-cp", &format!("classes:{dependencies}")]);

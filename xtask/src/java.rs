@@ -51,7 +51,7 @@ pub(crate) fn compile() -> Result<()> {
 
 /// Builds the benchmark with the native library that [`install`] builds.
 pub(crate) fn prepare_benchmark() -> Result<()> {
-    servers::install_current_java().deny()?;
+    servers::install_java().deny()?;
     build_optimized("")?;
     let modules = ["-Pbench", "--projects=bench", "--also-make", "compile"];
     run(maven()?.args(modules).args(CLASS_PATH))
@@ -73,7 +73,7 @@ pub(crate) fn lint() -> Result<()> {
 
 /// Maven in the package's folder.
 pub(crate) fn maven() -> Result<Command> {
-    let path = servers::find("mvn").context("Maven and a JDK 17 or later must be installed")?;
+    let path = servers::find("mvn").context("Maven 3.10 and JDK 25 must be installed")?;
     let mut command = Command::new(path);
     command.current_dir(root().join("bindings/jvm"));
     // Not `--quiet`, which hides the warnings that `-Werror` fails on.

@@ -13,14 +13,14 @@ runs:
       shell: bash
     - uses: actions/setup-python@v7
       with:
-        python-version: "3.11"
+        python-version: "3.15"
     - uses: actions/setup-node@v7
       with:
-        node-version: 22
+        node-version: 26
     - uses: actions/setup-java@v5
       with:
         distribution: temurin
-        java-version: 17
+        java-version: 25
     - if: runner.os != 'Windows'
       uses: mamba-org/setup-micromamba@v3
       with:

@@ -214,7 +214,6 @@ fn install(class: &str) {
     let redis = RedisServer::start();
     run(python()
         .args(["-m", "unittest", &format!("installs.{class}")])
-        .env("LEASEHOLD_TEST_NODE", require("node-26"))
         .env("LEASEHOLD_TEST_FREE_THREADED", require("python3.14t"))
         .env("LEASEHOLD_TEST_URL", redis.url()));
 }

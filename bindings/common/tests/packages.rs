@@ -15,7 +15,7 @@ use leasehold::blocking::Client;
 use leasehold_testkit::{
     deployments::Kind,
     on_deployments,
-    servers::{MariadbServer, PostgresServer, RedisServer, require},
+    servers::{MariadbServer, PostgresServer, RedisServer},
 };
 
 use self::{
@@ -79,11 +79,9 @@ fn java_suite() {
     on_redis_and_postgres(maven().arg("test"));
 }
 
-fn run_all_java_tests(program: &str, mysql: &MariadbServer) {
-    let jvm = require(program).canonicalize().unwrap();
-    let jvm = format!("-Djvm={}", jvm.display());
+fn run_all_java_tests(mysql: &MariadbServer) {
     let mut maven = maven();
-    maven.args(["test", "-Dleasehold.skip=none", &jvm]);
+    maven.args(["test", "-Dleasehold.skip=none"]);
     on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
 }
 
@@ -91,14 +89,14 @@ fn run_all_java_tests(program: &str, mysql: &MariadbServer) {
 #[ignore = "deep: adds the slow tests"]
 fn java_suite_with_its_slow_tests() {
     let _folders = MAVEN_FOLDERS.lock();
-    run_all_java_tests("java", &MariadbServer::start());
+    run_all_java_tests(&MariadbServer::start());
 }
 
 #[test]
-#[ignore = "deep: needs JDK 25"]
+#[ignore = "deep: needs MySQL and Spring Boot 3"]
 fn java_suite_on_other_versions() {
     let _folders = MAVEN_FOLDERS.lock();
-    run_all_java_tests("java-25", &MariadbServer::mysql(&[]));
+    run_all_java_tests(&MariadbServer::mysql(&[]));
     let starter = ["--projects=leasehold-spring-boot-starter", "--also-make"];
     // After the others, because it compiles the starter's tests anew.
     let mut maven = maven();

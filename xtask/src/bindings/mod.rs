@@ -170,7 +170,7 @@ fn npm_install(folder: &Path) -> Result<()> {
 pub(crate) fn create_environment(folder: &Path) -> Result<()> {
     let python = servers::find("python3").context("python3 is not installed")?;
     run(Command::new(python).args(["-m", "venv"]).arg(folder))
-        .context("Python 3.11 or later with venv is required (Debian: python3-venv)")
+        .context("Python 3.15 or later with venv is required")
 }
 
 /// The Python that has the tools, in the package's folder.

@@ -24,7 +24,7 @@ pub(super) fn pack(
     let parts = json!({ "module": module, "cli": cli, "platform": platform });
     read(hatchling(&root(), output).env("LEASEHOLD_PREBUILT", parts.to_string()))?;
     let stem = format!("leasehold-{VERSION}");
-    let wheel = output.join(format!("{stem}-cp311-abi3-{platform}.whl"));
+    let wheel = output.join(format!("{stem}-cp315-abi3-{platform}.whl"));
     licences::check(&output.join(format!("{stem}.tar.gz")), &licences::FILES)?;
     licences::check(&wheel, &licences::FILES)?;
     Ok(wheel)

@@ -71,7 +71,7 @@ pub(super) fn build() -> Result<()> {
     fs::rename(output.join(core), folder.join("core.jar"))?;
     let source = root().join("bindings/jvm/leasehold/src/test/java/dev/leasehold/Counter.java");
     let mut javac = Command::new(program("javac")?);
-    javac.current_dir(&folder).args(["--release", "17"]);
+    javac.current_dir(&folder).args(["--release", "25"]);
     run(javac.args(["-cp", "core.jar", "-d", "."]).arg(source))
 }
 

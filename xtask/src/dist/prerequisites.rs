@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     env::consts::{ARCH, OS},
-    process::Command,
 };
 
 use anyhow::{Result, ensure};
@@ -13,24 +12,23 @@ use super::{
     runner::{self, Emulator},
     target::{System, Target},
 };
-use crate::{bindings::Language, servers::find, workspace::read};
+use crate::{bindings::Language, servers::find};
 
 /// A program, and how to get it.
 type Tool = (&'static str, &'static str);
 
 const RUSTUP: Tool = ("rustup", "install Rust with rustup");
-const PYTHON: Tool = ("python3", "install Python 3.11 or later");
-const NODE: Tool = ("node", "install Node.js 20.5 or later");
+const PYTHON: Tool = ("python3", "install Python 3.15 or later");
+const NODE: Tool = ("node", "install Node.js 26 or later");
 const NPM: Tool = ("npm", NODE.1);
-const JDK: Tool = ("javac", "install a JDK 17 or later");
-const MAVEN: Tool = ("mvn", "install Maven 3.8 or later");
+const JDK: Tool = ("javac", "install a JDK 25 or later");
+const MAVEN: Tool = ("mvn", "install Maven 3.10 or later");
 const DPKG: Tool = ("dpkg-deb", "sudo apt-get install dpkg");
 const MICROMAMBA: Tool = ("micromamba", "install it from conda-forge");
 const MINGW: Tool = (
     "x86_64-w64-mingw32-gcc",
     "sudo apt-get install gcc-mingw-w64-x86-64-win32",
 );
-const MMDEBSTRAP: Tool = ("mmdebstrap", "sudo apt-get install mmdebstrap");
 const MUSL_GCC: Tool = ("musl-gcc", "sudo apt-get install musl-tools");
 const READELF: Tool = ("readelf", "sudo apt-get install binutils");
 const REDIS: Tool = (
@@ -43,20 +41,11 @@ const WINE: Tool = ("wine", "sudo apt-get install wine wine64");
 pub(super) struct Host {
     pub(super) os: &'static str,
     pub(super) arch: &'static str,
-    /// The Debian mirror among apt's sources, if there is one.
-    pub(super) debian: Option<String>,
 }
 
 impl Host {
-    pub(super) fn detect() -> Self {
-        let mut apt = Command::new("apt-get");
-        apt.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]);
-        let mirrors = read(&mut apt).unwrap_or_default();
-        Self {
-            os: OS,
-            arch: ARCH,
-            debian: mirrors.lines().next().map(String::from),
-        }
+    pub(super) const fn detect() -> Self {
+        Self { os: OS, arch: ARCH }
     }
 }
 
@@ -112,9 +101,6 @@ fn problems(
         }
         match emulator {
             Some(Emulator::Wine) => tools.extend([MICROMAMBA, WINE]),
-            Some(Emulator::Qemu) if target.system == System::Glibc && host.debian.is_some() => {
-                tools.extend([MICROMAMBA, MMDEBSTRAP]);
-            }
             Some(Emulator::Qemu) => tools.extend([MICROMAMBA]),
             None => {}
         }
@@ -134,7 +120,6 @@ mod tests {
             .iter()
             .map(|it| Target::parse(it).unwrap())
             .collect();
-        let (os, debian) = ("linux", Some("mirror".into()));
         let is_installed = |program: &str| {
             [RUSTUP, PYTHON, NODE, NPM, JDK, MAVEN]
                 .iter()
@@ -144,7 +129,7 @@ mod tests {
             &crate::dist::PARTS.map(|it| it.1),
             &targets,
             !targets.is_empty(),
-            &Host { os, arch, debian },
+            &Host { os: "linux", arch },
             is_installed,
         );
         problems
@@ -164,7 +149,6 @@ mod tests {
         let expected = [
             "aarch64-apple-darwin",
             "micromamba",
-            "mmdebstrap",
             "readelf",
             "redis-server",
             "wine",
@@ -175,8 +159,8 @@ mod tests {
 
     #[test]
     fn a_package_needs_only_its_own_tools() {
-        let (os, arch, debian) = ("linux", "x86_64", None);
-        let host = Host { os, arch, debian };
+        let (os, arch) = ("linux", "x86_64");
+        let host = Host { os, arch };
         for (language, tools) in [
             (Language::Python, ["python3", "readelf"]),
             (Language::Node, ["node", "npm"]),

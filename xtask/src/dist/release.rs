@@ -137,7 +137,7 @@ fn add_python(built: &[Target], assets: &Path) -> Result<()> {
 /// The name of the wheel that `dist` makes.
 fn wheel(target: Target) -> String {
     let platform = target.wheel_platform();
-    format!("leasehold-{VERSION}-cp311-abi3-{platform}.whl")
+    format!("leasehold-{VERSION}-cp315-abi3-{platform}.whl")
 }
 
 /// Bundles the packages for a registry. The main one names only platforms that exist, because

@@ -102,7 +102,7 @@ impl Runner {
             java: None,
         };
         match runner.emulator {
-            Some(Emulator::Qemu) => runner.prepare_qemu(host)?,
+            Some(Emulator::Qemu) => runner.prepare_qemu()?,
             Some(Emulator::Wine) => runner.prepare_wine()?,
             None if target.arch == host.arch => runner.prepare_native()?,
             None => {}
@@ -156,7 +156,7 @@ impl Runner {
         Ok(())
     }
 
-    fn prepare_qemu(&mut self, host: &Host) -> Result<()> {
+    fn prepare_qemu(&mut self) -> Result<()> {
         let script = format!("{MOUNT} && {REGISTER} && exec env \"$@\"");
         let qemu = Prefix::default()
             .with_all(&UNSHARE)
@@ -172,11 +172,9 @@ impl Runner {
         let libraries = python.ancestors().nth(2).context("no folder")?.join("lib");
         self.cli = Some(within(&sysroot).with_variable("LD_LIBRARY_PATH", &libraries));
         self.python = self.cli.clone().map(|it| it.with(&python));
-        if let Some(mirror) = &host.debian {
-            let root = tools::arm_debian(mirror)?;
-            self.node = Some(within(&root).with(root.join("usr/bin/node")));
-            self.java = Some(within(&root).with(root.join("usr/lib/jvm/default-java/bin/java")));
-        }
+        let others = tools::arm_interpreters()?;
+        self.node = Some(within(&sysroot).with(others.join("bin/node")));
+        self.java = Some(within(&sysroot).with(others.join("lib/jvm/bin/java")));
         Ok(())
     }
 

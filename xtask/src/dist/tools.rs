@@ -28,7 +28,7 @@ pub(super) fn folder(name: &str) -> PathBuf {
 /// through it, which is how CPython ends daemon threads.
 pub(super) fn gcc(arch: &str) -> Result<String> {
     let (platform, triple) = (conda_platform(arch), format!("{arch}-conda-linux-gnu"));
-    let packages = format!("gcc_impl_{platform}=14 sysroot_{platform}=2.{GLIBC_MINOR}");
+    let packages = format!("gcc_impl_{platform}>=15 sysroot_{platform}=2.{GLIBC_MINOR}");
     let prefix = install(&format!("gcc-{arch}"), &packages, |prefix| {
         conda(prefix, None, &packages)?;
         // This file would add the compiler's folder to the library search path of all it links.
@@ -42,7 +42,7 @@ pub(super) fn gcc(arch: &str) -> Result<String> {
 
 /// `cargo-zigbuild`, from a Python environment that also has Zig.
 pub(crate) fn zigbuild() -> Result<Command> {
-    const PACKAGES: &str = "cargo-zigbuild==0.24.1 ziglang==0.17.1";
+    const PACKAGES: &str = "cargo-zigbuild==0.25.1 ziglang==0.17.1";
     let prefix = install("zig", PACKAGES, |prefix| {
         create_environment(prefix)?;
         let mut pip = Command::new(prefix.join("bin/pip"));
@@ -63,35 +63,24 @@ pub(super) fn qemu() -> Result<PathBuf> {
 /// Python for Linux, and the root folder of the glibc to run it on.
 pub(super) fn linux_python(arch: &str) -> Result<(PathBuf, PathBuf)> {
     let platform = conda_platform(arch);
-    let packages = format!("python=3.11 sysroot_{platform}={TESTED_GLIBC}");
+    let packages = format!("python=3.15 sysroot_{platform}={TESTED_GLIBC}");
     let create = |it: &Path| conda(it, Some(platform), &packages);
     let prefix = install(&format!("python-{arch}"), &packages, create)?;
     let sysroot = prefix.join(format!("{arch}-conda-linux-gnu/sysroot"));
-    Ok((prefix.join("bin/python3.11"), sysroot))
+    Ok((prefix.join("bin/python3.15"), sysroot))
 }
 
-/// The root folder of Debian 13's Node.js and Java for arm64. Debian 12's Node.js is too old.
-pub(super) fn arm_debian(mirror: &str) -> Result<PathBuf> {
-    const PACKAGES: &str = "base-files,nodejs,default-jre-headless";
-    install("debian-aarch64", PACKAGES, |prefix| {
-        let mut extract = Command::new(program("mmdebstrap")?);
-        extract.args(["--quiet", "--variant=extract", "--arch=arm64"]);
-        extract.args(["--include", PACKAGES, "trixie"]);
-        // Not `run`, which would print the mirror's address with any password in it.
-        let status = extract.arg(prefix).arg(mirror).status()?;
-        anyhow::ensure!(status.success(), "mmdebstrap ended with {status}");
-        // Java's configuration files are links to `/etc`, which would be this machine's.
-        let relink = r#"ln -sfn "$0$(readlink "$1")" "$1""#;
-        let mut find = Command::new("find");
-        find.arg(prefix.join("usr/lib/jvm"));
-        find.args(["-lname", "/*", "-exec", "sh", "-c", relink]);
-        read(find.arg(prefix).args(["{}", ";"])).map(drop)
+/// The folder of Node.js and Java for arm64.
+pub(super) fn arm_interpreters() -> Result<PathBuf> {
+    const PACKAGES: &str = "nodejs=26 openjdk=25";
+    install("aarch64", PACKAGES, |it| {
+        conda(it, Some("linux-aarch64"), PACKAGES)
     })
 }
 
 /// The folder of `python.exe` and `node.exe`, with a JDK in `Library/lib/jvm`.
 pub(super) fn windows_interpreters() -> Result<PathBuf> {
-    const PACKAGES: &str = "python=3.11 nodejs=22 openjdk=17";
+    const PACKAGES: &str = "python=3.15 nodejs=26 openjdk=25";
     install("windows", PACKAGES, |it| {
         conda(it, Some("win-64"), PACKAGES)
     })

@@ -68,8 +68,8 @@ pub(super) const SHORT: &[Server] = &[
     },
     Server {
         programs: &["java"],
-        debian: Some("default-jre-headless"),
-        conda: None,
+        debian: None,
+        conda: Some("openjdk=25"),
     },
     Server {
         programs: &["zookeeper.jar"],
@@ -78,25 +78,25 @@ pub(super) const SHORT: &[Server] = &[
     },
 ];
 
-/// What builds and tests the Python and Node.js packages. Debian 12's Node.js is too old.
+/// What builds and tests the Python and Node.js packages. Debian 12's versions are too old.
 pub(super) const INTERPRETERS: &[Server] = &[
     Server {
         programs: &["python3", "pip3"],
-        debian: Some("python3-pip python3-venv"),
-        conda: Some("python=3.11"),
+        debian: None,
+        conda: Some("python=3.15"),
     },
     Server {
         programs: &["node", "npm"],
         debian: None,
-        conda: Some("nodejs=20"),
+        conda: Some("nodejs=26"),
     },
 ];
 
 /// What builds and tests the Java package.
 pub(super) const JAVA: &[Server] = &[Server {
     programs: &["mvn", "javac"],
-    debian: Some("maven default-jdk-headless"),
-    conda: None,
+    debian: None,
+    conda: Some("maven=3.10"),
 }];
 
 /// What checks the helpers in `examples/hold`.
@@ -104,7 +104,7 @@ pub(super) const LINTERS: &[Server] = &[
     Server {
         programs: &["go", "gofmt"],
         debian: None,
-        conda: Some("go-nocgo=1.26"),
+        conda: Some("go-nocgo=1.27"),
     },
     Server {
         programs: &["rubocop"],
@@ -117,13 +117,6 @@ pub(super) const LINTERS: &[Server] = &[
         conda: None,
     },
 ];
-
-/// A JDK with virtual threads.
-pub(super) const CURRENT_JAVA: Server = Server {
-    programs: &["java-25"],
-    debian: None,
-    conda: Some("openjdk=25"),
-};
 
 /// What builds the static binary and the Debian package.
 pub(super) const PACKAGING: Server = Server {
@@ -162,12 +155,6 @@ pub(super) const DEEP: &[Server] = &[
         conda: Some("redis-server=8.8"),
     },
     CURRENT_ETCD,
-    CURRENT_JAVA,
-    Server {
-        programs: &["node-26"],
-        debian: None,
-        conda: Some("nodejs=26"),
-    },
     Server {
         programs: &["python3.14t"],
         debian: None,

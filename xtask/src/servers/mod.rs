@@ -10,9 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::{PREVIOUS_RELEASE, find};
 use self::{
-    catalog::{
-        CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server,
-    },
+    catalog::{CURRENT_ETCD, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server},
     programs::missing_message,
 };
 use crate::workspace::{read, root, servers};
@@ -122,11 +120,6 @@ pub(crate) fn install_linters() -> Missing {
 /// Installs only Maven and a JDK.
 pub(crate) fn install_java() -> Missing {
     install_groups(&[JAVA])
-}
-
-/// The same, and a JDK with virtual threads.
-pub(crate) fn install_current_java() -> Missing {
-    install_groups(&[JAVA, &[CURRENT_JAVA]])
 }
 
 fn install_groups(groups: &[&'static [Server]]) -> Missing {

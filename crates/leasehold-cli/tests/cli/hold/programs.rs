@@ -85,7 +85,7 @@ impl Program {
         let source = folder.path().join(format!("main.{language}"));
         fs::create_dir(folder.path().join("leasehold")).unwrap();
         for (file, text) in [
-            ("go.mod", "module app\ngo 1.21\n"),
+            ("go.mod", "module app\ngo 1.27\n"),
             ("leasehold/leasehold.go", GO_HELPER),
             ("leasehold.rb", RUBY_HELPER),
             ("leasehold.php", PHP_HELPER),
