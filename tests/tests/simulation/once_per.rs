@@ -376,10 +376,7 @@ async fn a_hold_left_by_a_longer_period_is_reported() {
     lock.once_per(7 * DAY).run(work).await.unwrap().unwrap();
     sleep(DAY).await;
     let daily = lock.once_per(DAY).run(work).await;
-    assert!(
-        matches!(&daily, Err(RunError::NotAcquired(it)) if it.kind() == ErrorKind::Busy),
-        "{daily:?}"
-    );
+    std::assert_matches!(&daily, Err(RunError::NotAcquired(it)) if it.kind() == ErrorKind::Busy);
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,10 +45,7 @@ fn queued(place: u32, change_in: u64) -> Attempt {
 fn b07_a_lock_that_comes_too_late_is_given_back() {
     let mut slow = acquisition(true, 300, 5_000);
     slow.call(at(0));
-    assert!(matches!(
-        slow.answered(at(400), &granted(300), 0),
-        Next::StartOver(_)
-    ));
+    std::assert_matches!(slow.answered(at(400), &granted(300), 0), Next::StartOver(_));
     let mut once = acquisition(false, 300, 5_000);
     once.call(at(0));
     assert_eq!(
@@ -83,13 +80,13 @@ fn b16_grants_that_keep_coming_too_late_are_asked_for_less_and_less_often() {
 fn b07_validity_counts_from_the_attempt_that_succeeded_not_from_the_first() {
     let mut patient = acquisition(true, 1_000, 5_000);
     patient.call(at(0));
-    assert!(matches!(
+    std::assert_matches!(
         patient.answered(at(1), &queued(0, 1_200), 0),
         Next::Sleep(_)
-    ));
+    );
     patient.call(at(1_200));
     let next = patient.answered(at(1_201), &granted(1_000), 0);
-    assert!(matches!(next, Next::Hold { sent, .. } if sent == at(1_200)));
+    std::assert_matches!(next, Next::Hold { sent, .. } if sent == at(1_200));
 }
 
 #[test]
@@ -99,10 +96,7 @@ fn a_push_counts_from_the_attempt_it_names() {
     waiter.answered(at(1), &queued(0, 60_000), 0);
     waiter.call(at(1_000));
     let next = waiter.pushed(at(1_001), fencing(9), 0);
-    assert!(
-        matches!(next, Next::Hold { sent, .. } if sent == at(0)),
-        "{next:?}"
-    );
+    std::assert_matches!(next, Next::Hold { sent, .. } if sent == at(0));
     assert_eq!(
         waiter.pushed(at(1_800), fencing(9), 0),
         Next::Confirm(fencing(9))
@@ -141,19 +135,13 @@ fn a_grant_that_is_not_confirmed_is_never_held() {
     let mut waiter = acquisition(true, 3_000, 60_000);
     waiter.call(at(0));
     let mut confirm = |answer| waiter.confirmed(at(2_000), at(1_990), fencing(9), answer, 0);
-    assert!(matches!(
-        confirm(Some(Renewed::NotOurs)),
-        Next::StartOver(_)
-    ));
-    assert!(matches!(
-        confirm(Some(Renewed::Missing)),
-        Next::StartOver(_)
-    ));
-    assert!(matches!(confirm(None), Next::Sleep(_)));
-    assert!(matches!(
+    std::assert_matches!(confirm(Some(Renewed::NotOurs)), Next::StartOver(_));
+    std::assert_matches!(confirm(Some(Renewed::Missing)), Next::StartOver(_));
+    std::assert_matches!(confirm(None), Next::Sleep(_));
+    std::assert_matches!(
         confirm(Some(Renewed::Renewed(Ttl::DEFAULT))),
         Next::Hold { .. }
-    ));
+    );
 }
 
 #[test]
@@ -231,7 +219,7 @@ fn asking_again_at_once_is_bounded() {
 fn b30_a_failure_is_never_a_lock_and_the_end_names_its_cause() {
     let mut waiter = acquisition(true, 1_000, 2_000);
     waiter.call(at(0));
-    assert!(matches!(waiter.failed(at(10), true, 0), Next::Sleep(_)));
+    std::assert_matches!(waiter.failed(at(10), true, 0), Next::Sleep(_));
     assert_eq!(waiter.woke(at(2_000)), Next::Stop(Stop::Failed));
     assert_eq!(waiter.failed(at(10), false, 0), Next::Stop(Stop::Failed));
     waiter.answered(at(20), &queued(0, 100), 0);
@@ -261,9 +249,9 @@ fn who_is_told_to_ask_at_once_does_so_a_hundred_times_in_a_row() {
         waits.answered(at(0), &queued(0, change_in), 0)
     };
     assert!((0..60).all(|_| ask(0) == Next::Call));
-    assert!(matches!(ask(50), Next::Sleep(_)));
+    std::assert_matches!(ask(50), Next::Sleep(_));
     assert!((0..100).all(|_| ask(0) == Next::Call), "counted anew");
-    assert!(matches!(ask(0), Next::Sleep(_)));
+    std::assert_matches!(ask(0), Next::Sleep(_));
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn only_a_value_from_the_store_answers_without_a_write() {
     assert_eq!(round.source, Source::Remembered);
     assert_eq!(apply(&mut round, &mut name, step), read(None, false));
     let step = round.read(&mut name, stored);
-    assert!(matches!(apply(&mut round, &mut name, step), Step::Done(_)));
+    std::assert_matches!(apply(&mut round, &mut name, step), Step::Done(_));
 }
 
 #[test]
@@ -133,10 +133,7 @@ fn a_repeat_leaves_the_shared_state_alone_and_stops_at_a_locked_row() {
     let mut round = Round::new([release(1)].into(), Instant::ORIGIN, Some(copy));
     assert_eq!(round.begin(&mut name, &POSTGRES, None), read(None, false));
     let step = round.read(&mut name, stored.clone());
-    assert!(matches!(
-        apply(&mut round, &mut name, step),
-        Step::Write(..)
-    ));
+    std::assert_matches!(apply(&mut round, &mut name, step), Step::Write(..));
     round.lost(&mut name, Some(1), None, &POSTGRES, || 0);
     assert_eq!(round.read(&mut name, stored), Step::Locked);
     assert_eq!(name, NameState::default());
@@ -160,9 +157,6 @@ fn only_a_value_from_the_store_mints_a_token() {
         assert_eq!(round.source == Source::Hinted, is_hinted);
         assert_eq!(apply(&mut round, &mut name, step), read(None, false));
         let step = round.read(&mut name, stored);
-        assert!(matches!(
-            apply(&mut round, &mut name, step),
-            Step::Write(..)
-        ));
+        std::assert_matches!(apply(&mut round, &mut name, step), Step::Write(..));
     }
 }

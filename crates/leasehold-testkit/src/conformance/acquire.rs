@@ -122,7 +122,7 @@ pub async fn a_try_never_barges(store: &Store) {
     let (wait, _) = waiter.queue("barged").await;
     holder.release("barged", &lease.owner).await;
     let attempt = barger.ask(&request("barged", &barger.owner())).await;
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Busy(_));
     waiter.granted_within(&wait, SOON).await;
 }
 

@@ -226,7 +226,7 @@ pub async fn b02_an_adopted_guard_is_told_to_release(store: &Store) {
             }
             assert!(Instant::now() < until, "not told at once");
         };
-        assert!(matches!(loss, Loss::Revoked | Loss::Missing), "{loss:?}");
+        std::assert_matches!(loss, Loss::Revoked | Loss::Missing);
     }
 }
 

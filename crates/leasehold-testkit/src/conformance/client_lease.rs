@@ -111,7 +111,7 @@ pub async fn b02_a_force_released_holder_stays_out(store: &Store) {
     let loss = timeout(SOON, guard.lost())
         .await
         .expect("told at the next renewal at the latest");
-    assert!(matches!(loss, Loss::Revoked | Loss::Missing), "{loss:?}");
+    std::assert_matches!(loss, Loss::Revoked | Loss::Missing);
     let next = take(&two, "forced").await;
     assert_eq!(
         guard.extend(SOON).await.unwrap_err().kind(),

@@ -31,17 +31,11 @@ pub async fn a_detached_lease_outlives_its_client(store: &Store) {
         return;
     }
     let lease = peer.take("handed on").await;
-    assert!(matches!(
-        detach(&peer, &lease, LONG).await,
-        Renewed::Renewed(_)
-    ));
+    std::assert_matches!(detach(&peer, &lease, LONG).await, Renewed::Renewed(_));
     drop(peer);
     other.busy("handed on").await;
     assert_eq!(other.holders("handed on").await, [lease.owner.as_str()]);
-    assert!(matches!(
-        other.renew(&lease, LONG * 2).await,
-        Renewed::Renewed(_)
-    ));
+    std::assert_matches!(other.renew(&lease, LONG * 2).await, Renewed::Renewed(_));
     assert_eq!(
         other.release("handed on", &lease.owner).await,
         Released::Released
@@ -71,7 +65,7 @@ pub async fn detaching_never_shortens(store: &Store) {
     let lease = peer.take("shorter").await;
     for client in [&peer, &other] {
         let answer = detach(client, &lease, BRIEF).await;
-        assert!(matches!(answer, Renewed::Renewed(_)), "{answer:?}");
+        std::assert_matches!(answer, Renewed::Renewed(_));
         let left = remaining(client, "shorter").await;
         assert!(left > LONG - SOON, "{left:?}");
     }

@@ -56,7 +56,7 @@ pub async fn an_early_release_keeps_the_name(store: &Store) {
         "{holder:?}"
     );
     let attempt = other.ask(&request("cron", &other.owner())).await;
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Busy(_));
     let next = other
         .granted_within(&request("cron", &other.owner()), SOON)
         .await;

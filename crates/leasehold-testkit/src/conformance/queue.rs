@@ -307,7 +307,7 @@ pub async fn unread_events_block_nobody(store: &Store) {
     peer.release("unread", &lease.owner).await;
     if reader.backend.capabilities().hand_off {
         let event = reader.event(&wait.owner).await;
-        assert!(matches!(event, Event::Granted { .. } | Event::Again { .. }));
+        std::assert_matches!(event, Event::Granted { .. } | Event::Again { .. });
     }
     reader.granted_within(&wait, SOON).await;
 }

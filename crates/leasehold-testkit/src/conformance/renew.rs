@@ -37,7 +37,7 @@ pub async fn renewals_keep_a_lease(store: &Store) {
     let lease = peer.take_for("renewed", ttl).await;
     let begun = Instant::now();
     while begun.elapsed() < ttl * 5 / 4 {
-        assert!(matches!(peer.renew(&lease, ttl).await, Renewed::Renewed(_)));
+        std::assert_matches!(peer.renew(&lease, ttl).await, Renewed::Renewed(_));
         assert_eq!(other.holders("renewed").await, [lease.owner.as_str()]);
         sleep(ttl / 20).await;
     }
@@ -47,10 +47,7 @@ pub async fn renewals_keep_a_lease(store: &Store) {
 pub async fn b03_a_renewal_never_shortens(store: &Store) {
     let peer = Peer::join(store).await;
     let lease = peer.take("shorter").await;
-    assert!(matches!(
-        peer.renew(&lease, SHORT).await,
-        Renewed::Renewed(_)
-    ));
+    std::assert_matches!(peer.renew(&lease, SHORT).await, Renewed::Renewed(_));
     assert!(remaining(&peer, "shorter").await > LONG - SOON);
 }
 
@@ -113,7 +110,7 @@ pub async fn the_fencing_token_is_compared(store: &Store) {
     assert!(new.grant.token > old.grant.token);
     assert_eq!(peer.renew(&old, LONG * 2).await, Renewed::NotOurs);
     assert!(remaining(&peer, "same owner").await <= LONG);
-    assert!(matches!(peer.renew(&new, LONG).await, Renewed::Renewed(_)));
+    std::assert_matches!(peer.renew(&new, LONG).await, Renewed::Renewed(_));
 }
 
 /// A batch is answered item by item, in its order.

@@ -100,19 +100,16 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
     reader.mode = Mode::Read;
     other.queued(&waiting(reader.clone(), 0, None)).await;
     let answer = peer.backend.downgrade(&lease.renewal(LONG)).await.unwrap();
-    assert!(matches!(answer, Renewed::Renewed(_)));
+    std::assert_matches!(answer, Renewed::Renewed(_));
     let read = other.granted_within(&waiting(reader, 1, None), SOON).await;
     assert_eq!(read.grant.token, lease.grant.token);
     let attempt = other.ask(&request("downgraded", &other.owner())).await;
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Busy(_));
     let reader = Lease {
         mode: Mode::Read,
         ..lease
     };
-    assert!(matches!(
-        peer.renew(&reader, LONG).await,
-        Renewed::Renewed(_)
-    ));
+    std::assert_matches!(peer.renew(&reader, LONG).await, Renewed::Renewed(_));
     if peer.backend.capabilities().detach {
         let mut as_writer = reader.renewal(LONG);
         as_writer.mode = Mode::Exclusive;
@@ -163,7 +160,7 @@ pub async fn a_note_is_seen_until_the_lease_ends(store: &Store) {
             .annotate(&lease.renewal(LONG), Some(note))
             .await
             .unwrap();
-        assert!(matches!(answer, Renewed::Renewed(_)));
+        std::assert_matches!(answer, Renewed::Renewed(_));
         assert_eq!(
             other.status("noted").await.holders[0].note.as_deref(),
             Some(note)

@@ -221,7 +221,7 @@ pub async fn a_reader_renews_its_own_lease(store: &Store) {
     brief.ttl = Ttl::new(SHORT).unwrap();
     let brief = one.granted(&brief).await;
     let long = two.granted(&read(&two, "own lease")).await;
-    assert!(matches!(two.renew(&long, LONG).await, Renewed::Renewed(_)));
+    std::assert_matches!(two.renew(&long, LONG).await, Renewed::Renewed(_));
     let begun = tokio::time::Instant::now();
     while two.holders("own lease").await != [long.owner.as_str()] {
         assert!(begun.elapsed() < SOON, "the brief lease lives on");

@@ -86,6 +86,6 @@ mod tests {
         command.args(["-c", "read line"]);
         let adapter = Adapter::start(command);
         let reply = tokio::time::timeout(SOON, adapter.call(Step::default())).await;
-        assert!(matches!(reply, Ok(Reply::Cancelled)), "{reply:?}");
+        std::assert_matches!(reply, Ok(Reply::Cancelled));
     }
 }

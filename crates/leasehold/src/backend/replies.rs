@@ -91,10 +91,7 @@ mod tests {
             1 => answer.map(|_| Renewed::NotOurs),
             _ => answer,
         });
-        assert!(matches!(
-            replies.answers[..],
-            [Ok(Renewed::Missing), Err(_)]
-        ));
+        std::assert_matches!(replies.answers[..], [Ok(Renewed::Missing), Err(_)]);
         let late = replies.next_late().await.unwrap();
         assert!(matches!(late[..], [(1, Ok(Renewed::NotOurs))]), "{late:?}");
     }

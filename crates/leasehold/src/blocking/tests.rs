@@ -91,5 +91,5 @@ fn work_that_ended_too_late_is_told_so() {
         memory.advance(Duration::from_secs(60));
         7
     });
-    assert!(matches!(late, Err(RunError::LostAfter(7, _))));
+    std::assert_matches!(late, Err(RunError::LostAfter(7, _)));
 }

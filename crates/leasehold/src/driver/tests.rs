@@ -167,7 +167,7 @@ async fn work_is_dropped_when_the_lock_is_lost_and_its_late_result_is_not_hidden
     let lock = client(&memory).lock("job").with_renew(Renew::Never);
     assert_eq!(lock.run(async |_| 7).await.expect("in time"), 7);
     let dropped = lock.run(async |_| std::future::pending::<()>().await).await;
-    assert!(matches!(dropped, Err(RunError::Lost(_))));
+    std::assert_matches!(dropped, Err(RunError::Lost(_)));
     let leaps = memory.clone();
     let late = lock
         .run(async move |_| {
@@ -175,7 +175,7 @@ async fn work_is_dropped_when_the_lock_is_lost_and_its_late_result_is_not_hidden
             7
         })
         .await;
-    assert!(matches!(late, Err(RunError::LostAfter(7, _))));
+    std::assert_matches!(late, Err(RunError::LostAfter(7, _)));
 }
 
 #[tokio::test]

@@ -217,14 +217,14 @@ mod tests {
         assert_eq!(pass.idle_timeout(), Some(Pass::IDLE_TIMEOUT));
         fence.claim("a", pass.clone()).await.unwrap();
         drop(guard);
-        assert!(matches!(pass.check(), Err(Error::Lost(_))));
+        std::assert_matches!(pass.check(), Err(Error::Lost(_)));
         let _next = client
             .lock("a")
             .with_wait(Duration::from_secs(1))
             .acquire()
             .await
             .unwrap();
-        assert!(matches!(fence.claim("a", pass).await, Err(Error::Lost(_))));
+        std::assert_matches!(fence.claim("a", pass).await, Err(Error::Lost(_)));
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Scene {
                 self.other.acquire(request).await.unwrap();
             }
             let attempt = self.store.acquire(&self.request).await.unwrap();
-            assert!(matches!(attempt, Attempt::Queued(_)), "{attempt:?}");
+            std::assert_matches!(attempt, Attempt::Queued(_));
             sleep(secs(3)).await;
         }
     }

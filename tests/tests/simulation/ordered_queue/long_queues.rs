@@ -155,7 +155,7 @@ async fn a_lost_reply_costs_no_place() {
         store.acquire(&waiter(81)).await.unwrap();
         let before = entries(&cluster);
         let attempt = store.acquire(&waiter(80)).await.unwrap();
-        assert!(matches!(attempt, Attempt::Queued(_)), "{attempt:?}");
+        std::assert_matches!(attempt, Attempt::Queued(_));
         assert_eq!(entries(&cluster), before);
         assert!(before[80].is_of(&waiter(80).owner));
     }
@@ -181,7 +181,7 @@ async fn a_caller_that_overtakes_its_burst_gets_a_free_lock() {
         let lease = take(&*store, &waiter(8)).await;
         assert_renews(&*store, &lease).await;
         let next = store.acquire(&waiter(9)).await.unwrap();
-        assert!(matches!(next, Attempt::Queued(_)), "{next:?}");
+        std::assert_matches!(next, Attempt::Queued(_));
         sleep(TTL - secs(1)).await;
         assert!(entries(&cluster)[0].is_of(&lease.owner));
     }

@@ -43,7 +43,7 @@ async fn a_waiter_behind_them_is_not_woken_in_vain() {
         let mut request = waiter(100);
         request.mode = wanted;
         let attempt = store.acquire(&request).await.unwrap();
-        assert!(matches!(attempt, Attempt::Queued(_)));
+        std::assert_matches!(attempt, Attempt::Queued(_));
         assert_quiet(&cluster).await;
         let event = tokio::time::timeout(secs(1), events.recv()).await;
         assert!(event.is_err(), "{wanted:?} behind {held:?}: {event:?}");

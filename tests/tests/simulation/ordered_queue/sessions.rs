@@ -90,7 +90,7 @@ async fn a_slow_move_covers_a_renewal_that_overtook_it() {
     store.link.fail_next(Rpc::KeepAlive, delay);
     let (renewed, moved) = tokio::join!(renew(&store, &lease), extend(&store, &lease));
     assert_eq!(renewed.unwrap(), Renewed::Renewed(lease.ttl));
-    assert!(matches!(moved, Ok(Renewed::Renewed(_))), "{moved:?}");
+    std::assert_matches!(moved, Ok(Renewed::Renewed(_)));
     assert!(remaining(&cluster) >= TTL);
     // One that is sent while the move is on its way is covered too.
     let mut longer = lease.clone();
@@ -204,7 +204,7 @@ async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     let mut events = store.attach(&next.owner.client());
     next.wait = Some(Wait::new(5, None, TTL * 2));
     let attempt = store.acquire(&next).await.unwrap();
-    assert!(matches!(attempt, Attempt::Queued(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Queued(_));
     woken(&mut events, &next).await;
     assert!(take(&store, &next).await.token > silent.token);
 }

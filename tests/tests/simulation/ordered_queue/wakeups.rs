@@ -31,10 +31,7 @@ async fn enqueue(store: &impl Backend, number: u128, mode: Mode) -> Request {
 
 async fn assert_granted(events: &mut Events, waiter: &Request) {
     let event = timeout(PROMPTLY, events.recv()).await;
-    assert!(
-        matches!(&event, Ok(Some(Event::Granted { owner, .. })) if *owner == waiter.owner),
-        "{event:?}"
-    );
+    std::assert_matches!(&event, Ok(Some(Event::Granted { owner, .. })) if *owner == waiter.owner);
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,9 +23,9 @@ async fn a_waiter_whose_key_is_on_an_unknown_lease_starts_over() {
     other.acquire(&request).await.unwrap();
 
     let attempt = store.acquire(&request).await;
-    assert!(matches!(attempt, Ok(Attempt::Ended)), "{attempt:?}");
+    std::assert_matches!(attempt, Ok(Attempt::Ended));
     store.release(&name, &request.owner, None).await.unwrap();
     request.owner = owner(2);
     let attempt = store.acquire(&request).await;
-    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+    std::assert_matches!(attempt, Ok(Attempt::Granted(_)));
 }

@@ -128,7 +128,7 @@ async fn another_owner_of_the_same_key_neither_shares_nor_ends_the_hold() {
     store.acquire(&rival).await.unwrap_err();
     rival.wait = Some(Wait::new(1, None, LONG));
     let attempt = store.acquire(&rival).await;
-    assert!(matches!(attempt, Ok(Attempt::Ended)), "{attempt:?}");
+    std::assert_matches!(attempt, Ok(Attempt::Ended));
 
     let renewal = |owner| Renewal::new(name.clone(), owner, Mode::Read, grant.token, Ttl::DEFAULT);
     let renewed = store

@@ -28,7 +28,7 @@ async fn a_server_that_lost_its_data_still_gives_rising_fencing_tokens() {
     let loss = timeout(SOON * 3, guard.lost())
         .await
         .expect("told at the next renewal");
-    assert!(matches!(loss, Loss::Missing | Loss::Taken), "{loss:?}");
+    std::assert_matches!(loss, Loss::Missing | Loss::Taken);
     let next = lock.with_wait(SOON).acquire().await.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
 }
@@ -63,7 +63,7 @@ async fn b02_a_key_that_somebody_deleted_is_lost_and_passes_on() {
     let loss = timeout(SOON, guard.lost())
         .await
         .expect("told at the next renewal");
-    assert!(matches!(loss, Loss::Missing | Loss::Taken), "{loss:?}");
+    std::assert_matches!(loss, Loss::Missing | Loss::Taken);
     next.check().unwrap();
     next.release().await.unwrap();
 }

@@ -22,7 +22,7 @@ fn a_key_of_redis_that_is_used_otherwise_is_told_and_left_alone() {
             let redis = fence::redis(&server.url()).await;
             redis.claim("a", FencingToken::MAX).await.unwrap_err()
         });
-        assert!(matches!(error, Error::Invalid { .. }), "{error:?}");
+        std::assert_matches!(error, Error::Invalid { .. });
         assert_eq!(server.cli(&["TYPE", "fence:{a}"]), type_);
     }
 }
@@ -119,7 +119,7 @@ fn a_command_too_long_for_lua_is_refused_before_anything_runs() {
             claim.run::<(u32, u32)>(&commands).await
         };
         let error = add(8100).await.unwrap_err();
-        assert!(matches!(error, Error::Invalid { .. }), "{error:?}");
+        std::assert_matches!(error, Error::Invalid { .. });
         assert_eq!(add(7898).await.unwrap(), (1, 7898));
     });
 }

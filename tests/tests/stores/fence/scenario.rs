@@ -63,7 +63,7 @@ pub(crate) fn other_lock(fixture: &Fixture) {
         with_fence!(&fixture.place, fence => fence.claim("invoices/42", pass).await.map(drop))
     });
     let error = error.unwrap_err();
-    assert!(matches!(error, Error::OtherLock { .. }), "{error:?}");
+    std::assert_matches!(error, Error::OtherLock { .. });
     let text = error.to_string();
     assert!(
         text.contains("invoices/41") && text.contains("invoices/42"),
@@ -80,11 +80,11 @@ pub(crate) fn lost_guard(fixture: &Fixture) {
         memory.advance(2 * lost.ttl().get());
         with_fence!(&fixture.place, fence => {
             let first = fence.claim("expired", &lost).await.map(drop);
-            assert!(matches!(first, Err(Error::Lost(_))), "{first:?}");
+            std::assert_matches!(first, Err(Error::Lost(_)));
             let successor = lock.acquire().await.unwrap();
             fence.claim("expired", &successor).await.map(drop).unwrap();
             let second = fence.claim("expired", &lost).await.map(drop);
-            assert!(matches!(second, Err(Error::Stale { .. })), "{second:?}");
+            std::assert_matches!(second, Err(Error::Stale { .. }));
         });
     });
 }

@@ -30,7 +30,7 @@ fn impatient(guard: &Guard) -> Pass {
 }
 
 fn invalid(error: &Error, reason: &str, hint: &str) {
-    assert!(matches!(error, Error::Invalid { .. }), "{error:?}");
+    std::assert_matches!(error, Error::Invalid { .. });
     assert!(error.to_string().contains(reason), "{error}");
     assert!(error.hint().unwrap().contains(hint), "{error:?}");
 }

@@ -31,7 +31,7 @@ fn a_forked_child_is_refused_and_touches_nothing() {
     let name = Name::new("x").unwrap();
     let request = Request::new(name.clone(), owner.clone(), Mode::Exclusive, Ttl::DEFAULT);
     let granted = runtime.block_on(store.acquire(&request)).unwrap();
-    assert!(matches!(granted, Attempt::Granted(_)));
+    std::assert_matches!(granted, Attempt::Granted(_));
 
     // SAFETY: the child makes no use of what other threads may have locked, and ends with `exec`.
     if let ForkResult::Parent { child } = unsafe { fork() }.unwrap() {

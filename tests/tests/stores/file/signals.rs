@@ -55,5 +55,5 @@ async fn a_signal_does_not_end_the_wait_for_a_file_lock() {
         locks.iter().for_each(|file| file.unlock().unwrap());
     });
     let outcomes = (connected, claiming.unwrap().join().unwrap());
-    assert!(matches!(outcomes, (Ok(_), Ok(_))), "{outcomes:?}");
+    std::assert_matches!(outcomes, (Ok(_), Ok(_)));
 }

@@ -128,10 +128,7 @@ async fn a_restored_lease_passes_no_old_token_to_a_reader() {
             .await
             .unwrap();
         let late = attempt(&new, 2, Mode::Read).await;
-        assert!(
-            matches!(late, Attempt::Granted(it) if it.token > writer),
-            "{late:?}"
-        );
+        std::assert_matches!(late, Attempt::Granted(it) if it.token > writer);
     }
 }
 
@@ -182,10 +179,7 @@ async fn a_full_lease_refuses_readers_and_still_renews_and_queues_a_writer() {
     );
     let mut writer = request(400, Mode::Exclusive, &label);
     writer.wait = Some(Wait::new(0, None, HOUR));
-    assert!(matches!(
-        store.acquire(&writer).await,
-        Ok(Attempt::Queued(_))
-    ));
+    std::assert_matches!(store.acquire(&writer).await, Ok(Attempt::Queued(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,13 +199,10 @@ async fn a_restored_minimum_hold_admits_readers_under_a_new_token() {
     // These writes remove the signs of the restore from `managedFields`.
     let mut waiter = request(2, Mode::Exclusive, "");
     waiter.wait = Some(Wait::new(0, None, HOUR));
-    assert!(matches!(old.acquire(&waiter).await, Ok(Attempt::Queued(_))));
+    std::assert_matches!(old.acquire(&waiter).await, Ok(Attempt::Queued(_)));
     old.release(&waiter.name, &waiter.owner, None)
         .await
         .unwrap();
     let reader = attempt(&store(&namespace, |it| it).await, 3, Mode::Read).await;
-    assert!(
-        matches!(reader, Attempt::Granted(it) if it.token > writer),
-        "{reader:?}"
-    );
+    std::assert_matches!(reader, Attempt::Granted(it) if it.token > writer);
 }

@@ -105,7 +105,7 @@ async fn b17_without_channels_waiters_are_served_by_asking_again() {
     };
     assert!(held.change_in.as_millis() <= 100, "{held:?}");
     waiting.wait = Some(Wait::new(1, Some(queued.ticket), LONG));
-    assert!(matches!(waiter.ask(&waiting).await, Attempt::Granted(_)));
+    std::assert_matches!(waiter.ask(&waiting).await, Attempt::Granted(_));
 }
 
 /// Who may not publish releases all the same, and says that the waiter could not be told.
@@ -121,7 +121,7 @@ async fn b17_a_release_without_publish_is_a_release() {
     assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
     assert_eq!(server.cli(&["EXISTS", "lock:a"]), "0");
     waiting.wait = Some(Wait::new(1, Some(queued.ticket), LONG));
-    assert!(matches!(waiter.ask(&waiting).await, Attempt::Granted(_)));
+    std::assert_matches!(waiter.ask(&waiting).await, Attempt::Granted(_));
 }
 
 #[tokio::test]

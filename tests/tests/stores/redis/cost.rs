@@ -44,7 +44,7 @@ async fn renewal_cost(
     .await;
     assert_eq!(answers.len(), renewals.len());
     for answer in answers {
-        assert!(matches!(answer, Ok(Renewed::Renewed(_))), "{answer:?}");
+        std::assert_matches!(answer, Ok(Renewed::Renewed(_)));
     }
     count() - before
 }
@@ -171,5 +171,5 @@ async fn the_permits_of_a_client_that_knows_no_mark_are_counted() {
     peer.take_as("a", permit).await;
     let mut sixth = peer.request("a");
     sixth.mode = permit;
-    assert!(matches!(peer.ask(&sixth).await, Attempt::Busy(_)));
+    std::assert_matches!(peer.ask(&sixth).await, Attempt::Busy(_));
 }

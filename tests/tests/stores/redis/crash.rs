@@ -403,7 +403,7 @@ async fn a_crash_repeats_no_occurrence() {
     let cron = due_a_minute_ago();
     let job = |client: &Client| client.lock("invoices").cron(cron.clone());
     let first = connect(&server.url()).await;
-    assert!(matches!(job(&first).call().await, Ok(JobCall::Run(_))));
+    std::assert_matches!(job(&first).call().await, Ok(JobCall::Run(_)));
     first.shutdown(SOON).await.unwrap();
     server.restart(Data::Kept);
     let second = connect(&server.url()).await;
@@ -415,7 +415,7 @@ async fn a_crash_repeats_no_occurrence() {
         );
     }
     let retried = job(&second).with_retry_failed(true).call().await;
-    assert!(matches!(retried, Ok(JobCall::Run(_))));
+    std::assert_matches!(retried, Ok(JobCall::Run(_)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -425,7 +425,7 @@ async fn a_restart_with_an_append_only_file_costs_no_occurrence() {
     server.restart(Data::Kept);
     let cron = due_a_minute_ago();
     let job = connect(&server.url()).await.lock("invoices").cron(cron);
-    assert!(matches!(job.call().await, Ok(JobCall::Run(_))));
+    std::assert_matches!(job.call().await, Ok(JobCall::Run(_)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

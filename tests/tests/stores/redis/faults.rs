@@ -242,7 +242,7 @@ async fn b20_a_demoted_server_proves_nothing() {
     assert_unavailable(peer.try_ask(&peer.request("a")).await);
     server.cli(&["REPLICAOF", "NO", "ONE"]);
     let renewed = until(async || peer.renew(&lease).await, Result::is_ok).await;
-    assert!(matches!(renewed, Ok(Renewed::Renewed(_))));
+    std::assert_matches!(renewed, Ok(Renewed::Renewed(_)));
 }
 
 /// A waiter whose client was unavailable when its turn came takes up its old place.

@@ -65,10 +65,7 @@ async fn a_full_server_refuses_new_locks_with_the_reason_and_queues_nobody() {
         assert!(failure.message().contains("memory"), "{failure}");
     }
     // The caller asks again after a while instead.
-    assert!(matches!(
-        peer.ask(&peer.waiting("a")).await,
-        Attempt::Busy(_)
-    ));
+    std::assert_matches!(peer.ask(&peer.waiting("a")).await, Attempt::Busy(_));
     assert_eq!(server.cli(&["KEYS", "*queue*"]), "");
 }
 
@@ -110,7 +107,7 @@ async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
     ];
     let mut waiting = reader.waiting("d");
     waiting.mode = Mode::Read;
-    assert!(matches!(reader.ask(&waiting).await, Attempt::Queued(_)));
+    std::assert_matches!(reader.ask(&waiting).await, Attempt::Queued(_));
     fill(&server);
     let renewed = |answer| matches!(answer, Ok(Renewed::Renewed(_)));
     assert!(renewed(

@@ -35,7 +35,7 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
         7,
         &Label::new(LABEL).unwrap(),
     );
-    assert!(matches!(waiter.ask(&waiting).await, Attempt::Queued(_)));
+    std::assert_matches!(waiter.ask(&waiting).await, Attempt::Queued(_));
     let status = holder.redis.inspect(&name(text)).await.unwrap();
     assert_eq!(status.waiters.len(), 1, "{text}");
     assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);

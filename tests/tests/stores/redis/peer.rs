@@ -138,7 +138,7 @@ impl Peer {
 
     pub(crate) async fn assert_renews(&self, lease: &(Request, Grant)) {
         let answer = self.renew(lease).await;
-        assert!(matches!(answer, Ok(Renewed::Renewed(_))), "{answer:?}");
+        std::assert_matches!(answer, Ok(Renewed::Renewed(_)));
     }
 
     pub(crate) async fn release(&self, request: &Request) -> Result<Released, Failure> {

@@ -25,9 +25,9 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     assert_eq!(strict.release(&lease.0).await.unwrap(), Released::Released);
     // What was handed over is asked for once more, and so it is counted too.
     let event = other.event().await;
-    assert!(matches!(event, Event::Again { .. }), "{event:?}");
+    std::assert_matches!(event, Event::Again { .. });
     waiting.wait = Some(Wait::new(1, Some(queued.ticket), LONG));
-    assert!(matches!(other.ask(&waiting).await, Attempt::Granted(_)));
+    std::assert_matches!(other.ask(&waiting).await, Attempt::Granted(_));
     other.release(&waiting).await.unwrap();
 
     replica.pause();

@@ -103,7 +103,7 @@ async fn no_stage_of_a_planned_failover_leads_to_the_old_primary() {
             .contains("+sentinel|get-master-addr-by-name")
     );
     let renewed = until(async || holder.renew(&lease).await, Result::is_ok).await;
-    assert!(matches!(renewed, Ok(Renewed::Renewed(_))), "{renewed:?}");
+    std::assert_matches!(renewed, Ok(Renewed::Renewed(_)));
 
     set.server(2).resume();
     let late = until(async || Peer::try_join(&minimal).await, Result::is_ok).await;
@@ -136,7 +136,7 @@ async fn b20_a_former_primary_tells_no_waiter_that_it_holds() {
     primary.cli(&["PUBLISH", &channel, &format!("again {}", waiting.owner)]);
     // What was published before that has arrived before it.
     let event = waiter.event().await;
-    assert!(matches!(event, Event::Again { .. }), "{event:?}");
+    std::assert_matches!(event, Event::Again { .. });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

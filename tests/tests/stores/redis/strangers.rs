@@ -27,7 +27,7 @@ async fn b18_a_key_of_another_type_is_named_and_never_touched() {
     server.cli(&["HSET", "lock:x", "redisson", "1"]);
     assert_eq!(holder(&peer, "x").await.kind, HolderKind::WrongType);
     let waiting = peer.waiting("x");
-    assert!(matches!(peer.ask(&waiting).await, Attempt::Queued(_)));
+    std::assert_matches!(peer.ask(&waiting).await, Attempt::Queued(_));
     assert_eq!(peer.release(&waiting).await.unwrap(), Released::NotOurs);
     for observed in ["hash", "", "1"] {
         assert!(

@@ -78,7 +78,7 @@ async fn many_are_taken_and_given_up_with_few_commands() {
     let requests = requests(&peer);
     let before = calls(&server);
     for answer in ask(&peer, &requests).await {
-        assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+        std::assert_matches!(answer, Ok(Attempt::Granted(_)));
     }
     assert_eq!(locks(&server), MANY);
     for answer in release(&peer, &requests).await {

@@ -231,7 +231,7 @@ async fn an_attempt_that_misses_a_node_of_the_holders_majority_is_undecided() {
         store.acquire(&request("held", &owner)).await.unwrap()
     };
     let answer = ask().await;
-    assert!(matches!(answer, Attempt::Undecided(_)), "{answer:?}");
+    std::assert_matches!(answer, Attempt::Undecided(_));
     nodes.server(0).resume();
     until("the holder is known", async || match ask().await {
         Attempt::Busy(_) => true,

@@ -38,7 +38,7 @@ async fn attempt(store: &impl Backend, name: &str) -> Outcome {
     );
     let answer = store.acquire(&request).await;
     let answer = answer.map_err(|failure| (failure.kind(), failure.sent()))?;
-    assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+    std::assert_matches!(answer, Attempt::Granted(_));
     Ok(())
 }
 

@@ -122,7 +122,7 @@ async fn the_last_poll_follows_a_loss_on_another_thread() {
             }
             pending::<()>().await;
         });
-        assert!(matches!(run.await, Err(RunError::Lost(_))));
+        std::assert_matches!(run.await, Err(RunError::Lost(_)));
         killed.await.unwrap();
     }
 }
@@ -134,7 +134,7 @@ fn work_does_not_start_under_a_lost_guard() {
     let first = client.lock("first").acquire().unwrap();
     let second = blocking::block_on(client.as_async().lock("second").acquire()).unwrap();
     store.advance(PAUSE);
-    assert!(matches!(first.run(|_| ()), Err(RunError::Lost(_))));
+    std::assert_matches!(first.run(|_| ()), Err(RunError::Lost(_)));
     let ran = blocking::block_on(second.run(async |_| ()));
-    assert!(matches!(ran, Err(RunError::Lost(_))));
+    std::assert_matches!(ran, Err(RunError::Lost(_)));
 }

@@ -49,7 +49,7 @@ async fn b24_the_node_of_a_dead_session_is_not_taken_for_the_living_one_s() {
         }
         sleep(Duration::from_millis(50)).await;
     };
-    assert!(matches!(attempt, Attempt::Queued(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Queued(_));
     assert_eq!(dead.list_children("/locks/a").await.unwrap().len(), 2);
     drop(dead);
     while !matches!(store.acquire(&request).await, Ok(Attempt::Granted(_))) {
@@ -72,7 +72,7 @@ async fn b22_the_end_of_a_session_is_told() {
     let name = Name::new("a").unwrap();
     let request = Request::new(name, owner, Mode::Exclusive, Ttl::DEFAULT);
     let attempt = store.acquire(&request).await.unwrap();
-    assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
+    std::assert_matches!(attempt, Attempt::Granted(_));
 
     way.black_hole();
     while ensemble.entries("a") > 0 {

@@ -12,7 +12,7 @@ fn b01_a_late_release_leaves_the_next_owner_alone() {
     assert_eq!(world.release(1), Released::NotOurs);
     assert_eq!(world.release_after(1, 1_000), Released::NotOurs);
     assert_eq!(world.holders(), [owner(2)]);
-    assert!(matches!(world.renew(2, new, 10_000), Renewed::Renewed(_)));
+    std::assert_matches!(world.renew(2, new, 10_000), Renewed::Renewed(_));
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn b02_a_renewal_under_an_older_fencing_token_is_refused() {
     let new = world.take(1, Mode::Exclusive);
     assert_eq!(world.renew(1, old, 20_000), Renewed::NotOurs);
     assert_eq!(world.entry.members[0].expires - world.now, ms(10_000));
-    assert!(matches!(world.renew(1, new, 20_000), Renewed::Renewed(_)));
+    std::assert_matches!(world.renew(1, new, 20_000), Renewed::Renewed(_));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn b06_an_attempt_that_is_executed_twice_needs_one_release() {
         let mut world = World::new();
         let token = world.take(1, mode);
         assert_eq!(world.take(1, mode), token);
-        assert!(matches!(world.wait(1, mode, 1), Attempt::Granted(_)));
+        std::assert_matches!(world.wait(1, mode, 1), Attempt::Granted(_));
         assert_eq!(world.holders().len(), 1);
         assert_eq!(world.release(1), Released::Released);
         assert!(world.entry.is_empty());
@@ -62,10 +62,7 @@ fn b06_a_waiter_that_is_queued_twice_has_one_place() {
     world.queue(2, Mode::Exclusive);
     assert_eq!(world.waiters(), [owner(2)]);
     world.release(1);
-    assert!(matches!(
-        world.wait(2, Mode::Exclusive, 1),
-        Attempt::Granted(_)
-    ));
+    std::assert_matches!(world.wait(2, Mode::Exclusive, 1), Attempt::Granted(_));
     assert_eq!(world.release(2), Released::Released);
     assert!(world.entry.is_empty());
 }
@@ -81,10 +78,10 @@ fn b13_a_live_waiter_keeps_its_place_however_long_it_waits() {
         world.take(1, Mode::Exclusive);
         world.held(4, Mode::Exclusive);
         for number in [3, 2] {
-            assert!(matches!(
+            std::assert_matches!(
                 world.wait(number, Mode::Exclusive, round),
                 Attempt::Queued(_)
-            ));
+            );
         }
     }
     assert_eq!(world.waiters(), [owner(2), owner(3)]);

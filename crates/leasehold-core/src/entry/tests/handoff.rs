@@ -115,10 +115,7 @@ fn one_that_cannot_hear_has_the_lock_reserved_and_is_not_dropped() {
     assert!(world.status().is_free());
     assert_eq!(world.held(4, Mode::Exclusive).change_in, ms(100));
     assert_eq!(world.queue(3, Mode::Exclusive).change_in, ms(100));
-    assert!(matches!(
-        world.wait(2, Mode::Exclusive, 1),
-        Attempt::Granted(_)
-    ));
+    std::assert_matches!(world.wait(2, Mode::Exclusive, 1), Attempt::Granted(_));
 }
 
 #[test]
@@ -144,7 +141,7 @@ fn a_spent_budget_leaves_word_with_the_first_that_fits() {
     world.release(1);
     assert_eq!(world.granted().len(), 64);
     assert_eq!(world.again(), [owner(66)]);
-    assert!(matches!(world.wait(66, Mode::Read, 1), Attempt::Granted(_)));
+    std::assert_matches!(world.wait(66, Mode::Read, 1), Attempt::Granted(_));
     assert_eq!(world.holders().len(), 100);
     assert_eq!(world.again(), []);
 }
@@ -161,10 +158,7 @@ fn a_budget_spent_on_the_dead_says_ask_again_at_once() {
     world.pass(10_000);
     assert_eq!(world.held(200, Mode::Exclusive).change_in, Duration::ZERO);
     assert_eq!(world.queue(201, Mode::Exclusive).change_in, Duration::ZERO);
-    assert!(matches!(
-        world.wait(201, Mode::Exclusive, 1),
-        Attempt::Granted(_)
-    ));
+    std::assert_matches!(world.wait(201, Mode::Exclusive, 1), Attempt::Granted(_));
 }
 
 #[test]

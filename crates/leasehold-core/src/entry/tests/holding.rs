@@ -151,10 +151,7 @@ fn a_session_that_ends_frees_at_once_but_not_before_the_minimum_hold() {
     assert_eq!(world.held(2, Mode::Exclusive).change_in, ms(1_000));
     world.pass(1_000);
     let request = world.request(2, Mode::Exclusive);
-    assert!(matches!(
-        world.ask(&request, Some("b")),
-        Attempt::Granted(_)
-    ));
+    std::assert_matches!(world.ask(&request, Some("b")), Attempt::Granted(_));
     // While a life hangs on a session, ask often: nobody tells of its end.
     assert_eq!(world.held(3, Mode::Exclusive).change_in, ms(100));
     world.crowd.gone.insert("b".into());
@@ -178,10 +175,10 @@ fn a_detached_lease_outlives_its_session() {
 fn a_renewal_never_shortens() {
     let mut world = World::new();
     let token = world.take(1, Mode::Exclusive);
-    assert!(matches!(world.renew(1, token, 100), Renewed::Renewed(_)));
+    std::assert_matches!(world.renew(1, token, 100), Renewed::Renewed(_));
     assert_eq!(world.entry.members[0].expires - world.now, ms(10_000));
     world.pass(9_999);
-    assert!(matches!(world.renew(1, token, 5_000), Renewed::Renewed(_)));
+    std::assert_matches!(world.renew(1, token, 5_000), Renewed::Renewed(_));
     assert_eq!(world.entry.members[0].expires - world.now, ms(5_000));
 }
 

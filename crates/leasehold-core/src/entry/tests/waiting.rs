@@ -99,7 +99,7 @@ fn a_grant_by_the_reply_serves_those_behind() {
     world.queue(3, Mode::Read);
     world.queue(4, Mode::Exclusive);
     world.pass(10_000);
-    assert!(matches!(world.wait(2, Mode::Read, 1), Attempt::Granted(_)));
+    std::assert_matches!(world.wait(2, Mode::Read, 1), Attempt::Granted(_));
     assert_eq!(world.granted(), [(owner(3), 0)]);
     assert_eq!(world.waiters(), [owner(4)]);
 }
@@ -159,12 +159,9 @@ fn a_full_queue_refuses_more() {
         })
         .collect();
     let answer = world.wait(2, Mode::Exclusive, 0);
-    assert!(matches!(&answer, Attempt::Busy(held) if held.change_in == ms(10_000)));
+    std::assert_matches!(&answer, Attempt::Busy(held) if held.change_in == ms(10_000));
     assert_eq!(world.entry.queue.len(), QUEUE_LIMIT);
-    assert!(matches!(
-        world.wait(10, Mode::Exclusive, 1),
-        Attempt::Queued(_)
-    ));
+    std::assert_matches!(world.wait(10, Mode::Exclusive, 1), Attempt::Queued(_));
 }
 
 #[test]
@@ -185,7 +182,7 @@ fn a_dead_writer_in_front_lets_those_behind_in() {
     world.pass(2_000);
     assert_eq!(world.queue(3, Mode::Read).change_in, ms(1_000));
     world.pass(1_000);
-    assert!(matches!(world.wait(3, Mode::Read, 1), Attempt::Granted(_)));
+    std::assert_matches!(world.wait(3, Mode::Read, 1), Attempt::Granted(_));
 }
 
 #[test]

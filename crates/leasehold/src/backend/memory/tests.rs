@@ -72,7 +72,7 @@ async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
     let mut events = memory.attach(&client(2));
     let first = take(&memory, "a", 1).await;
     let answer = memory.acquire(&waiting("a", 2, 0)).await.unwrap();
-    assert!(matches!(answer, Attempt::Queued(_)), "{answer:?}");
+    std::assert_matches!(answer, Attempt::Queued(_));
     memory.acquire(&waiting("a", 2, 1)).await.unwrap();
     assert_eq!(release(&memory, "a", 1).await, Released::Released);
     let event = events.recv().await.unwrap();

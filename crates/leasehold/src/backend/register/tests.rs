@@ -148,7 +148,7 @@ async fn b05_a_write_that_comes_after_the_withdrawal_is_refused() {
     let cells = Cells::default();
     let store = store(&cells, "a");
     let held = store.acquire(&request(1)).await.unwrap();
-    assert!(matches!(held, Attempt::Granted(_)), "{held:?}");
+    std::assert_matches!(held, Attempt::Granted(_));
     let mut waits = request(2);
     waits.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
     cells.0.lock().unwrap().keeps = true;
@@ -209,7 +209,7 @@ async fn a_panic_fails_its_caller_and_the_name_stays_usable() {
     cells.0.lock().unwrap().panics = true;
     let failure = store.acquire(&request(1)).await.unwrap_err();
     let again = tokio::time::timeout(Ttl::DEFAULT.get(), store.acquire(&request(2))).await;
-    assert!(matches!(again, Ok(Ok(Attempt::Granted(_)))), "{again:?}");
+    std::assert_matches!(again, Ok(Ok(Attempt::Granted(_))));
     assert!(
         !failure.is_transient() && failure.sent() == Sent::Maybe,
         "{failure:?}"
@@ -236,10 +236,7 @@ async fn a_hand_off_takes_its_fencing_token_from_above_the_current_floor() {
     cells.0.lock().unwrap().floor = 1 << 52;
     store.release(&name(), &owner(1), None).await.unwrap();
     let got = store.acquire(&waits).await.unwrap();
-    assert!(
-        matches!(got, Attempt::Granted(it) if it.token.get() > 1 << 52),
-        "{got:?}"
-    );
+    std::assert_matches!(got, Attempt::Granted(it) if it.token.get() > 1 << 52);
 }
 
 #[tokio::test(start_paused = true)]

@@ -156,7 +156,7 @@ async fn work_under_a_lock_that_the_store_lost_is_no_silent_success() {
             7
         })
         .await;
-    assert!(matches!(done, Err(RunError::LostAfter(7, _))), "{done:?}");
+    std::assert_matches!(done, Err(RunError::LostAfter(7, _)));
 }
 
 /// Whether nothing of the client's machinery is left.

@@ -143,7 +143,7 @@ async fn a_long_path_carries_notifications_too() {
     let (held, _) = a.take("x").await;
     let (waiting, _) = b.queue("x").await;
     a.release(&held).await;
-    assert!(matches!(b.event().await, Event::Granted { owner, .. } if owner == waiting.owner));
+    std::assert_matches!(b.event().await, Event::Granted { owner, .. } if owner == waiting.owner);
 }
 
 #[tokio::test]

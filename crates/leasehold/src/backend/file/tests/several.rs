@@ -12,7 +12,7 @@ async fn a_waiter_is_told_also_by_its_own_process() {
     let (waiting, _) = a.queue("x").await;
     a.release(&held).await;
     let told = a.event().await;
-    assert!(matches!(told, Event::Granted { owner, .. } if owner == waiting.owner));
+    std::assert_matches!(told, Event::Granted { owner, .. } if owner == waiting.owner);
 }
 
 #[tokio::test]
@@ -71,10 +71,7 @@ async fn a_waiter_whose_process_died_is_not_handed_the_lock_for_its_session_s_sa
     let mut silent = b.request("x");
     // Longer than a machine with much else to do takes until the release.
     silent.wait = Some(Wait::new(0, None, Duration::from_secs(5)));
-    assert!(matches!(
-        b.file.acquire(&silent).await.unwrap(),
-        Attempt::Queued(_)
-    ));
+    std::assert_matches!(b.file.acquire(&silent).await.unwrap(), Attempt::Queued(_));
     let (next, _) = c.queue("x").await;
     let copy = b.file.session().unwrap();
     drop(b);
@@ -85,7 +82,7 @@ async fn a_waiter_whose_process_died_is_not_handed_the_lock_for_its_session_s_sa
     drop(copy);
     // It may have been told once more to ask; nobody handed the lock over.
     while let Ok(event) = c.events.try_recv() {
-        assert!(matches!(event, Event::Again { .. }), "{event:?}");
+        std::assert_matches!(event, Event::Again { .. });
     }
 }
 
@@ -108,10 +105,7 @@ async fn detached_leases_and_minimum_holds_outlive_the_process() {
     assert_eq!(answer, Renewed::Renewed(ttl()));
     let mut kept = a.request("kept");
     kept.min_hold = Some(AN_HOUR);
-    assert!(matches!(
-        a.file.acquire(&kept).await.unwrap(),
-        Attempt::Granted(_)
-    ));
+    std::assert_matches!(a.file.acquire(&kept).await.unwrap(), Attempt::Granted(_));
     let _bound = a.take("bound").await;
     drop(a);
 
@@ -120,7 +114,7 @@ async fn detached_leases_and_minimum_holds_outlive_the_process() {
     assert_eq!(b.status("kept").await.holders[0].kind, HolderKind::Kept);
     assert!(b.status("bound").await.is_free());
     let renewed = b.file.renew(&[renewal(&detached, grant)]).await.answers;
-    assert!(matches!(renewed[..], [Ok(Renewed::Renewed(_))]));
+    std::assert_matches!(renewed[..], [Ok(Renewed::Renewed(_))]);
     assert_eq!(b.release(&detached).await, Released::Released);
 }
 
@@ -196,7 +190,7 @@ async fn a_long_queue_is_written_and_served_in_order() {
     // One in the middle leaves, one is heard from again.
     b.release(&waiting.remove(50)).await;
     let again = b.file.acquire(&waiting[70]).await.unwrap();
-    assert!(matches!(again, Attempt::Queued(queued) if queued.place == 70));
+    std::assert_matches!(again, Attempt::Queued(queued) if queued.place == 70);
     let values: Vec<_> = waiting.iter().map(|it| it.owner.to_string()).collect();
     let status = b.status("x").await;
     let found: Vec<_> = status.waiters.into_iter().map(|it| it.value).collect();

@@ -60,7 +60,7 @@ async fn another_program_that_writes_for_long_is_waited_for() {
     assert!(timeout(a_while, &mut asked).await.is_err());
     other.execute_batch("ROLLBACK").unwrap();
     let (attempt, opened) = asked.await;
-    assert!(matches!(attempt.unwrap(), Attempt::Granted(_)));
+    std::assert_matches!(attempt.unwrap(), Attempt::Granted(_));
     opened.unwrap();
 }
 

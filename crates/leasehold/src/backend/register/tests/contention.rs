@@ -269,7 +269,7 @@ async fn contention_skips_a_try_and_leaves_a_release_unconfirmed() {
     let (reader, _other) = (lock.read().await.unwrap(), lock.read().await.unwrap());
     sql.0.losses.store(u32::MAX, Relaxed);
     let tried = sql.client(2).rw_lock("x").try_read().await;
-    assert!(matches!(tried, Ok(None)), "{tried:?}");
+    std::assert_matches!(tried, Ok(None));
     let error = reader.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
 }

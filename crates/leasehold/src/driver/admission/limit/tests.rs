@@ -62,7 +62,7 @@ fn a_spike_opens_the_window_although_one_reply_is_prompt() {
 #[test]
 fn a_latency_that_still_falls_is_a_backlog() {
     let phase = phase_after(&[15_000, 4000, 1900]);
-    assert!(matches!(phase, Phase::Draining { .. }), "{phase:?}");
+    std::assert_matches!(phase, Phase::Draining { .. });
 }
 
 /// Whether a drain takes the store for slow. Each request has a latency in ms and a window.

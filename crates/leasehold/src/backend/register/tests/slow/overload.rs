@@ -53,7 +53,7 @@ async fn a_granted_waiter_adds_its_minimum_hold_without_a_permit() {
     let _all = store.shared.first_attempts.acquire_many(1000).await;
     (waiter.wait, waiter.min_hold) = (None, Some(60 * SECOND));
     let attempt = timeout(SECOND, store.acquire(&waiter)).await.unwrap();
-    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+    std::assert_matches!(attempt, Ok(Attempt::Granted(_)));
 }
 
 #[tokio::test(start_paused = true)]
