@@ -213,7 +213,9 @@ class Sqlite(EveryDriver, Database):
         super().setUp()
 
     def connect(self, autocommit):
-        raw = sqlite3.connect(self.path, TIMEOUT, isolation_level=None if autocommit else "")
+        raw = sqlite3.connect(
+            self.path, timeout=TIMEOUT, isolation_level=None if autocommit else ""
+        )
         raw.row_factory = lambda _, row: dict(enumerate(row))
         return DbApi(raw)
 

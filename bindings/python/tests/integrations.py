@@ -1,5 +1,7 @@
 """Green threads and metrics libraries. Needs `examples/requirements.txt`, so it is deep."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 from opentelemetry import metrics
@@ -36,7 +38,11 @@ class GreenThreads(Case):
             ("gevent", "get", ""),
         ]:
             with self.subTest(library=library, patch=patch):
-                self.finish(self.start(script.format(library=library, join=join, patch=patch)))
+                # eventlet reports a lock of `threading` that it cannot patch. Leasehold adds none.
+                alone = [sys.executable, "-Wignore", "-c", f"import {library}; {patch}"]
+                usual = subprocess.run(alone, capture_output=True, text=True, check=True).stderr
+                child = self.start(script.format(library=library, join=join, patch=patch))
+                self.finish(child, stderr=usual)
 
     def test_a_timeout_in_a_hook_costs_no_event(self):
         script = """

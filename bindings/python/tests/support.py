@@ -70,7 +70,7 @@ class Case(unittest.TestCase):
         self.addCleanup(child.kill)
         return child
 
-    def finish(self, child, code=0):
+    def finish(self, child, code=0, stderr=""):
         output, errors = child.communicate(timeout=TIMEOUT)
-        self.assertEqual((child.returncode, errors), (code, ""))
+        self.assertEqual((child.returncode, errors), (code, stderr))
         return output

@@ -1,12 +1,15 @@
 import signal
 import socket
+import subprocess
+import sys
 import tempfile
+import textwrap
 import unittest
 
 import redis
 
 import leasehold
-from support import REDIS, WINDOWS, Case, unix_only, until
+from support import REDIS, TIMEOUT, WINDOWS, Case, unix_only, until
 
 HOLD = "guard = locks.lock('job').acquire(); print(); sys.stdin.read()"
 
@@ -66,6 +69,15 @@ class Process(Case):
             asyncio.run(main())
         """
         self.assertEqual(self.finish(self.start(script)), "True\n")
+
+    def test_a_blocking_program_does_not_pay_for_importing_asyncio(self) -> None:
+        script = """
+            import sys, leasehold
+            with leasehold.connect("memory:") as locks:
+                locks.locked("job")(lambda: print("asyncio" in sys.modules))()
+        """
+        command = [sys.executable, "-c", textwrap.dedent(script)]
+        self.assertEqual(subprocess.check_output(command, text=True, timeout=TIMEOUT), "False\n")
 
     def test_exit_releases_and_silently_ends_waiting_daemon_threads(self):
         script = """
