@@ -7,7 +7,7 @@ from datetime import timedelta
 from os import PathLike
 from typing import Any, Literal, NamedTuple, TypedDict
 
-type Duration = float | timedelta | str
+Duration = float | timedelta | str
 """Seconds, a timedelta, or a string with a unit such as "500ms"."""
 
 
