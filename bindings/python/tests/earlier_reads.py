@@ -171,6 +171,11 @@ class EarlierReads(Bank):
                     self.assertRaisesRegex(Invalid, "before the lock", db.commit)
         self.assertEqual(self.balance(), 0)
 
+    def test_a_connection_in_autocommit_mode_has_no_outer_commit_to_wait_for(self) -> None:
+        with self.engine.execution_options(isolation_level="AUTOCOMMIT").begin() as db:
+            self.assert_refused(Session(db))
+        self.assertEqual(self.balance(), 0)
+
     def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
         other = sa.create_engine("sqlite://")
         self.addCleanup(other.dispose)

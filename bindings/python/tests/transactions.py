@@ -2,8 +2,10 @@
 
 import asyncio
 import contextvars
+import gc
 import threading
 import unittest
+import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
@@ -378,6 +380,27 @@ class SqlAlchemy(Transactions):
                     self.deposit(session)
                     session.commit()
 
+    def test_a_rollback_after_a_session_s_commit_leaves_only_the_outer_commit_refused(self) -> None:
+        with self.engine.connect() as db:
+            db.begin()
+            session = Session(db, join_transaction_mode="create_savepoint")
+            with session, self.locks.lock("a"):
+                self.deposit(session)
+                session.commit()
+                session.execute(DEPOSIT)
+                session.rollback()
+            with self.refused():
+                db.commit()
+
+    def test_a_transaction_counts_if_an_event_begins_it(self) -> None:
+        """SQLAlchemy's manual recommends this for SQLite."""
+        sqlite = sa.create_engine("sqlite://", connect_args={"isolation_level": None})
+        self.addCleanup(sqlite.dispose)
+        sa.event.listen(sqlite, "begin", lambda it: it.exec_driver_sql("BEGIN"))
+        Account.metadata.create_all(sqlite)
+        with sqlite.connect() as db, self.refused(), self.locks.lock("a"):
+            db.execute(sa.insert(Account).values(id=8, balance=0))
+
     def test_an_outer_transaction_cannot_commit_after_the_lock(self) -> None:
         for mode in ("create_savepoint", "conditional_savepoint"):
             with (
@@ -464,6 +487,21 @@ class Asyncio(Transactions, unittest.IsolatedAsyncioTestCase):
         engine = create_async_engine(self.address.set(drivername="postgresql+asyncpg"))
         self.addAsyncCleanup(engine.dispose)
         self.session = await self.enterAsyncContext(AsyncSession(engine))
+
+    async def test_a_task_that_fails_under_a_lock_is_not_kept(self) -> None:
+        async def fail() -> None:
+            engine = self.session.bind
+            async with self.locks.lock("a"), engine.begin() as db, AsyncSession(db) as session:
+                await session.get(Account, 7)
+                raise KeyError
+
+        task = weakref.ref(asyncio.create_task(fail()))
+        with suppress(KeyError):
+            await task()
+        # The loop's callback that has resumed this coroutine still has the task.
+        await asyncio.sleep(0)
+        gc.collect()
+        self.assertIsNone(task())
 
     async def test_a_write_of_the_task_or_of_a_finished_child_is_refused(self) -> None:
         for start in (lambda it: it, asyncio.create_task):

@@ -144,13 +144,13 @@ class Guard:
         call = checked(self._native.hand_over())
         self._released = True
         if writes := self._writes:
-            writes.is_open, writes.guard = False, None
+            writes.close()
         return call
 
     def _release(self, *, succeeded: bool, error: BaseException | None = None) -> _native.Call:
         self._released = True
         if writes := self._writes:
-            writes.is_open, writes.guard, writes.earlier_error = False, None, None
+            writes.close()
         return self._native.release(succeeded, isinstance(error, KeyboardInterrupt))
 
     def _check_transactions(self, error: BaseException | None) -> Invalid | None:
@@ -169,7 +169,7 @@ class Guard:
         checked(self._native.check())
         if self._writes and self._writes not in watching.get():
             # Another thread or task has acquired the lock.
-            self._writes.is_open, self._writes.guard = False, None
+            self._writes.close()
             self._writes = watch(self._native)
 
     def __enter__(self) -> Self:

@@ -111,7 +111,8 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
         if all(problems) and not is_in_memory(connection):
             refusal = functools.partial(refused, f"this {mapper.class_.__name__} {problems[0]}")
             _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
-            if commits and transaction is connection.get_transaction():
+            is_outermost = commits and transaction is connection.get_transaction()
+            if is_outermost or is_autocommit(connection):
                 raise refusal()
             # A test binds its session to an outer transaction too, but never commits that.
             refusals[connection.get_transaction()] = refusal
@@ -170,6 +171,9 @@ def _has_older_snapshot(connection: Any, writes: Writes) -> bool:
 
 
 def is_autocommit(connection: Any) -> bool:
+    # A program can leave SQLite's driver in that mode, and send BEGIN itself.
+    if getattr(connection.connection.driver_connection, "in_transaction", False) is True:
+        return False
     try:
         return bool(connection.dialect.detect_autocommit_setting(connection.connection))
     except AttributeError, NotImplementedError:  # it is new in 2.0.43, and optional

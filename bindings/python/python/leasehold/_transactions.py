@@ -7,7 +7,7 @@ import gc
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextvars import Context, ContextVar
 from functools import partial
 from operator import attrgetter
@@ -24,11 +24,14 @@ _WRITE = re.compile(rf"(?is)(?:\s|/\*.*?\*/|--[^\n]*)*+(?:WITH\b.*[()]\s*)?{_CHA
 _MAX_NESTING = 64
 
 
+# If the transaction has unprotected changes, this marks it for rollback and returns True.
+type Abort = Callable[[Any, Writes], bool]
+
+
 class Use(NamedTuple):
     """What one transaction has done under one lock."""
 
-    abort: Callable[[Any, Writes], bool]
-    """If the transaction has unprotected changes, marks it for rollback and returns True."""
+    abort: Abort
     user: object
     """The task or thread that used it last."""
     has_finished: Callable[[], bool]
@@ -50,6 +53,17 @@ class Writes:
     def is_claimed(self, transaction: object) -> bool:
         use = self.uses.get(transaction) if self.uses and transaction else None
         return use is not None and use.is_claimed
+
+    def replace_abort(self, transaction: object, abort: Abort | None) -> None:
+        """Change what the lock's end does to a used `transaction`. None forgets the use."""
+        if self.uses and (use := self.uses.pop(transaction, None)) and abort:
+            self.uses[transaction] = use._replace(abort=abort)
+
+    def close(self) -> None:
+        """Drop what could keep a failed task alive, through the frames of its exception."""
+        self.is_open, self.guard, self.earlier_error = False, None, None
+        if self.uses:
+            self.uses.clear()
 
     def excludes_others(self) -> bool:
         guard = self.guard
@@ -110,7 +124,7 @@ def is_claim(sql: str) -> bool:
     return sql.startswith("INSERT INTO fences (resource, fence) ")
 
 
-def note(transaction: object, abort: Callable[[Any, Writes], bool], sql: str = "") -> None:
+def note(transaction: object, abort: Abort, sql: str = "") -> None:
     """Tell the open locks of this context that `transaction` has been used."""
     for writes in filter(_is_open, watching.get()):
         if writes.uses is None:
@@ -135,12 +149,6 @@ def _has_left(reference: ref[Context]) -> bool:
     except RuntimeError:
         return False
     return True
-
-
-def forget(transaction: object, locks: Iterable[Writes]) -> None:
-    for writes in locks:
-        if writes.uses:
-            writes.uses.pop(transaction, None)
 
 
 def uncommitted() -> Invalid:

@@ -9,10 +9,10 @@ from weakref import WeakKeyDictionary
 from sqlalchemy import engine, event, orm
 
 from ._reads_sqlalchemy import is_autocommit, is_in_memory, listen, refusals
-from ._transactions import Writes, forget, is_claim, is_locked_write, note, uncommitted, watching
+from ._transactions import Abort, Writes, is_claim, is_locked_write, note, uncommitted, watching
 
-# For each savepoint, the locks under which it made its transaction's first write.
-_first_writes: WeakKeyDictionary[Any, list[Writes]] = WeakKeyDictionary()
+# For each savepoint, how each lock would have aborted the transaction before the savepoint wrote.
+_earlier: WeakKeyDictionary[Any, dict[Writes, Abort | None]] = WeakKeyDictionary()
 
 _SINGLE_WRITE = re.compile(r"(?i)\s*(?:INSERT|UPDATE|DELETE)\s[^;]*")
 
@@ -25,8 +25,9 @@ def _on_statement(
     if not is_batch and not is_claim(sql) and _has_changed_nothing(connection, cursor, sql):
         return
     if savepoint := connection.get_nested_transaction():
-        unused = (it for it in watching.get() if it.is_open and transaction not in (it.uses or ()))
-        _first_writes.setdefault(savepoint, []).extend(unused)
+        for writes in watching.get():
+            use = writes.uses.get(transaction) if writes.uses else None
+            _earlier.setdefault(savepoint, {}).setdefault(writes, use.abort if use else None)
     note(transaction, _abort_connection, sql)
 
 
@@ -38,12 +39,14 @@ def _has_changed_nothing(connection: Any, cursor: Any, sql: str) -> bool:
 
 def _on_savepoint_rollback(connection: Any, *_: object) -> None:
     if savepoint := connection.get_nested_transaction():
-        forget(connection.get_transaction(), _first_writes.pop(savepoint, ()))
+        for writes, abort in _earlier.pop(savepoint, {}).items():
+            writes.replace_abort(connection.get_transaction(), abort)
 
 
 def _on_savepoint_release(connection: Any, *_: object) -> None:
     if (savepoint := connection.get_nested_transaction()) and (outer := savepoint._previous_nested):
-        _first_writes.setdefault(outer, []).extend(_first_writes.pop(savepoint, ()))
+        for writes, abort in _earlier.pop(savepoint, {}).items():
+            _earlier.setdefault(outer, {}).setdefault(writes, abort)
 
 
 def _abort_connection(transaction: Any, _: Writes) -> bool:
@@ -102,9 +105,10 @@ def _after_session_commit(session: Any) -> None:
         return
     for root in filter(None, _roots(session.get_transaction())):
         for writes in watching.get():
-            uses = writes.uses
-            if uses and (use := uses.pop(root, None)) and not is_in_memory(root.connection):
-                uses[root] = use._replace(abort=_abort_silently)
+            if root in (writes.uses or ()):
+                writes.replace_abort(
+                    root, None if is_in_memory(root.connection) else _abort_silently
+                )
 
 
 def _roots(transaction: Any) -> list[Any]:
