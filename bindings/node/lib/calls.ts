@@ -38,16 +38,13 @@ const listeners = new WeakMap<AbortSignal, { all: Set<() => void>; notify: () =>
  * one event listener, because Node.js warns about more than ten.
  */
 export function onAbort(signal: AbortSignal, listener: () => void): () => void {
-  let entry = listeners.get(signal)
-  if (!entry) {
+  const { all, notify } = listeners.getOrInsertComputed(signal, () => {
     const all = new Set<() => void>()
     const notify = () => {
       for (const it of all) it()
     }
-    entry = { all, notify }
-    listeners.set(signal, entry)
-  }
-  const { all, notify } = entry
+    return { all, notify }
+  })
   if (all.size === 0) signal.addEventListener('abort', notify)
   all.add(listener)
   return () => {

@@ -174,7 +174,7 @@ export class Guard implements AsyncDisposable {
 
   /** @internal */
   async runUnchecked<T>(work: Work<T>, outer?: AbortSignal): Promise<T> {
-    // AbortSignal.any would leak one entry per call on a long-lived signal in Node.js 20.
+    // AbortSignal.any would leak each call's signal if the work leaves a listener on it.
     const both = outer && new AbortController()
     const sources = outer ? [this.signal, outer] : [this.signal]
     const listening = both ? sources.map((it) => onAbort(it, () => both.abort(it.reason))) : []

@@ -5,7 +5,7 @@ export const platform = `${process.platform}-${process.arch}${isMusl() ? '-musl'
 function isMusl(): boolean {
   if (process.platform !== 'linux') return false
   try {
-    const fs: typeof import('node:fs') = Reflect.get(module, 'require').call(module, 'node:fs')
+    const fs = process.getBuiltinModule('node:fs')
     return /\/ld-musl-|-linux-musl\/libc\.so/.test(fs.readFileSync('/proc/self/maps', 'latin1'))
   } catch {
     // The report takes much longer, but needs no access to /proc.

@@ -6,13 +6,12 @@ import * as fs from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 
 const OPTIONAL_STORES = ['bucket', 'etcd', 'kubernetes', 'mysql', 'postgres', 'zookeeper']
 const BUILT_IN_STORES = ['file', 'memory', 'redis', 'redlock']
 
 const require = createRequire(import.meta.url)
-const folder = fileURLToPath(new URL('..', import.meta.url))
+const folder = join(import.meta.dirname, '..')
 const workspace = join(folder, '../..')
 const isWindows = process.platform === 'win32'
 
@@ -98,7 +97,9 @@ function compileRust(platform) {
 /** @type {(cwd: string, program: string, args: string[]) => string} */
 function run(cwd, program, args) {
   const shell = isWindows && program === 'npm'
-  const { status, error, stdout } = spawnSync(program, args, {
+  // Node.js warns about separate arguments for a shell. Those of npm need no quotes.
+  const [command, ...rest] = shell ? [[program, ...args].join(' ')] : [program, ...args]
+  const { status, error, stdout } = spawnSync(command, rest, {
     cwd,
     shell,
     stdio: ['ignore', 'pipe', 'inherit'],

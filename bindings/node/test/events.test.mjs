@@ -63,10 +63,8 @@ test('whatever a hook or a logger throws, the process lives', async () => {
 })
 
 test('a stalled async hook gets a bounded number of events, and more once it resumes', async () => {
-  let [count, resume] = [0]
-  const stalled = new Promise((resolve) => {
-    resume = resolve
-  })
+  let count = 0
+  const { promise: stalled, resolve: resume } = Promise.withResolvers()
   // A feed in place of the addon's, which needs seconds for so many events.
   const batches = [70_000, 2].map((length) => JSON.stringify(Array(length).fill({})))
   const key = -1

@@ -223,7 +223,7 @@ test('work that is returned unfinished is refused', async (locks) => {
   // biome-ignore lint/suspicious/noThenProperty: it stands for a query that starts when awaited
   const query = { then: assert.fail }
   const lazy = [[done, pending], new Set([pending]), [query], { subscribe() {}, pipe() {} }]
-  if (globalThis.Iterator) lazy.push([1].values().map(String))
+  lazy.push([1].values().map(String), Iterator.concat([1]))
   for (const result of lazy) await assert.rejects(run(result), /TypeError.*after the release/)
   for (const result of [
     [done, failed],

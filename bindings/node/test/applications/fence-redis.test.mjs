@@ -5,6 +5,7 @@ import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { after, test } from 'node:test'
 import Redis from 'ioredis'
+import Redis5 from 'ioredis-5'
 import { connect, Invalid } from 'leasehold'
 import { claimRedis, claim as claimSql, Stale } from 'leasehold/fence'
 import nodeRedis from 'redis'
@@ -27,6 +28,8 @@ const clients = {
   ioredis: (options) => new Redis(url, options),
   'ioredis with options': () => new Redis(url, { stringNumbers: true, enableAutoPipelining: true }),
   'ioredis cluster': (options) => new Redis.Cluster([seed], options),
+  'ioredis 5': () => new Redis5(url),
+  'ioredis 5 cluster': () => new Redis5.Cluster([seed]),
   'node-redis': (options) => nodeRedis.createClient({ url, ...options }),
   'node-redis pool': (options) => nodeRedis.createClientPool({ url, ...options }),
   'node-redis cluster': (options) => nodeRedis.createCluster({ rootNodes, ...options }),
