@@ -2,11 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { resolve } from 'node:path'
 import { after, test } from 'node:test'
-import { build, transform } from 'esbuild'
+import { build } from 'esbuild'
 import Redis from 'ioredis'
 import { connect } from 'leasehold'
 import Redlock from 'redlock'
@@ -28,11 +36,14 @@ for (const file of ['app.mts', 'app.cts']) writeFileSync(`${cwd}/${file}`, progr
 const node = async (...args) => (await exec(process.execPath, args, { cwd })).stdout
 
 test('`await using` compiles and runs as ESM and CommonJS', async () => {
-  for (const module of ['preserve', 'node16', 'nodenext']) {
-    const flags = ['--strict', '--skipDefaultLibCheck', '--target', 'es2022', '--module', module]
-    await exec(resolve('node_modules/.bin/tsc'), [...flags, 'app.mts', 'app.cts'], { cwd })
+  // The compiler rewrites `await using` for the first target, and leaves it to Node.js for the other.
+  for (const target of ['es2022', 'esnext']) {
+    for (const module of ['preserve', 'node16', 'nodenext']) {
+      const flags = ['--strict', '--skipDefaultLibCheck', '--target', target, '--module', module]
+      await exec(resolve('node_modules/.bin/tsc'), [...flags, 'app.mts', 'app.cts'], { cwd })
+    }
+    for (const file of ['app.mjs', 'app.cjs']) assert.equal(await node(file), 'held: false\n')
   }
-  for (const file of ['app.mjs', 'app.cjs']) assert.equal(await node(file), 'held: false\n')
 })
 
 test('a bundle says to mark the package as external, and then works', async () => {
@@ -42,7 +53,7 @@ test('a bundle says to mark the package as external, and then works', async () =
       entryPoints: ['app.mts'],
       bundle: true,
       platform: 'node',
-      target: 'es2022',
+      target: 'node26',
       format,
       outfile,
     }
@@ -75,6 +86,18 @@ test('musl gets its own addon, also without /proc', async () => {
   }
 })
 
+test('under Yarn, the launcher becomes the CLI and leaves no signal ignored', async () => {
+  const platform = `${cwd}/node_modules/@leasehold/${process.platform}-${process.arch}`
+  mkdirSync(platform, { recursive: true })
+  symlinkSync('/bin/sh', `${platform}/leasehold`)
+  copyFileSync('../../packaging/npm-launcher', `${cwd}/launcher`)
+  const launch = (script) => exec(process.execPath, ['launcher', '-c', script], { cwd })
+  const done = launch('echo $$; exit 7')
+  await assert.rejects(done, { code: 7, stdout: `${done.child.pid}\n`, stderr: '' })
+  for (const name of ['XFSZ', 'PIPE'])
+    await assert.rejects(launch(`ulimit -c 0; kill -s ${name} $$`), { signal: `SIG${name}` })
+})
+
 test('one of three replicas runs the scheduled job', async () => {
   const env = { ...process.env, LEASEHOLD_URL: redis, SCHEDULE: '* * * * * *' }
   const replica = async () => {
@@ -97,8 +120,7 @@ const samples = (page) =>
     .match(/(?<=```js\n).*?(?=```)/gs)
 
 async function runModule(source) {
-  const { code } = await transform(source, { target: 'es2022' })
-  return (await exec(process.execPath, ['--input-type=module', '-e', code])).stdout
+  return (await exec(process.execPath, ['--input-type=module', '-e', source])).stdout
 }
 
 test('the examples in the docs run', async () => {
