@@ -1,6 +1,6 @@
 import express from 'express'
 import { Busy } from 'leasehold'
-import { deposit, locks, parseId, pool } from './accounts.js'
+import { deposit, locks, parseId, pool } from './accounts.ts'
 
 const app = express()
 

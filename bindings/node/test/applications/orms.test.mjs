@@ -105,7 +105,7 @@ async function build(cwd, dialect, provider) {
       ${await model('prisma')}`,
   }
   for (const [name, text] of Object.entries(files)) fs.writeFileSync(`${cwd}/${name}`, text)
-  await tool(cwd, 'prisma', ['generate'])
+  await tool(cwd, '.bin/prisma', ['generate'])
   // The Drizzle sample names the types for PostgreSQL.
   const check = dialect === 'postgres' ? 'forms.ts fences.ts' : '--noCheck'
   await tsc(cwd, `--module nodenext ${check} ${samples.join(' ')}`)
@@ -155,7 +155,7 @@ for (const [dialect, open] of Object.entries(databases)) {
       const push = async (schema) => {
         const config = { dialect: provider, schema, dbCredentials: { url } }
         fs.writeFileSync(`${cwd}/drizzle.config.json`, JSON.stringify(config))
-        return (await tool(cwd, 'drizzle-kit', ['push', '--verbose', '--force'])).stdout
+        return (await tool(cwd, '.bin/drizzle-kit', ['push', '--verbose', '--force'])).stdout
       }
       assert.match(await push(['schema.ts', 'fences.ts']), /No changes detected/)
       assert.match(await push(['schema.ts']), /DROP TABLE .fences/)

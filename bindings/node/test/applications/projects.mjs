@@ -44,10 +44,11 @@ export async function project(t, names, manifest = {}) {
   return cwd
 }
 
-export const tool = (cwd, name, args) =>
-  exec(`node_modules/.bin/${name}`, args, { cwd, env, timeout: 600_000 }).catch((error) =>
+export const tool = (cwd, path, args) =>
+  exec(`node_modules/${path}`, args, { cwd, env, timeout: 600_000 }).catch((error) =>
     assert.fail(`${error.message}${error.stdout}`),
   )
 
+// `.bin/tsc` may be that of either TypeScript.
 export const tsc = (cwd, args) =>
-  tool(cwd, 'tsc', `--strict --skipLibCheck --target es2022 ${args}`.split(' '))
+  tool(cwd, 'typescript/bin/tsc', `--strict --skipLibCheck --target es2026 ${args}`.split(' '))

@@ -113,15 +113,14 @@ async function checkWebServer(server, address, success, lastPost = postThroughPr
 
 test('the subpaths have types under every module resolution', async (t) => {
   const cwd = await project(t, ['accounts.test.ts'])
+  // TypeScript 5 uses node10 for CommonJS by default, and TypeScript 7 does not have it.
+  const legacy = '--strict --skipLibCheck --target es2022 --module commonjs --esModuleInterop'
+  await tool(cwd, 'typescript-5/bin/tsc', `--noEmit ${legacy} accounts.test.ts`.split(' '))
   for (const [module, resolution] of [
-    ['commonjs', 'node10'],
     ['node16', 'node16'],
     ['esnext', 'bundler'],
   ])
-    await tsc(
-      cwd,
-      `--noEmit --module ${module} --moduleResolution ${resolution} --esModuleInterop accounts.test.ts`,
-    )
+    await tsc(cwd, `--noEmit --module ${module} --moduleResolution ${resolution} accounts.test.ts`)
 })
 
 test('the samples of the guide pass a strict type check', async (t) => {
@@ -129,12 +128,12 @@ test('the samples of the guide pass a strict type check', async (t) => {
   const blocks = fs.readFileSync('../../docs/node.md', 'utf8').match(/(?<=```js\n).*?(?=```)/gs)
   const charge = 'declare function charge(token: number, signal: AbortSignal): Promise<void>'
   fs.writeFileSync(`${cwd}/guide.ts`, `${blocks.join('')}${charge}`)
-  await tsc(cwd, '--noEmit --module nodenext guide.ts')
+  await tsc(cwd, '--noEmit --module nodenext --types node guide.ts')
 })
 
 test('Express, also with a client that leaves while its request waits', async (t) => {
   const cwd = await project(t, ['express.mjs'], { type: 'module' })
-  await tsc(cwd, '--module nodenext accounts.ts')
+  await tsc(cwd, '--noEmit --module nodenext accounts.ts')
   const address = { socketPath: `${folder(t, tmpdir())}/a` }
   const server = launch(t, cwd, 'express.mjs', { PORT: address.socketPath })
   await until(async () => (await post(address, '/none')) === 404)
@@ -190,7 +189,7 @@ test('a NestJS job that gets SIGTERM halfway finishes, and is recorded as succee
 
 test('Next.js standalone', async (t) => {
   const cwd = await project(t, ['next.config.mjs', 'app/accounts/[id]/deposit/route.ts'])
-  await tool(cwd, 'next', ['build'])
+  await tool(cwd, '.bin/next', ['build'])
   // Away from the project's node_modules, as in a container image.
   const image = folder(t, tmpdir())
   await exec('cp', ['-a', `${cwd}/.next/standalone/.`, image])
