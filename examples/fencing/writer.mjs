@@ -1,10 +1,10 @@
 import { once } from 'node:events'
+import { DatabaseSync } from 'node:sqlite'
 import { connect } from 'leasehold'
 import { claim, Stale } from 'leasehold/fence'
-import Database from 'libsql'
 
-const db = new Database('demo.db')
-const query = (sql, values = []) => db.prepare(sql).all(values)
+const db = new DatabaseSync('demo.db', { timeout: 5000 })
+const query = (sql, values = []) => db.prepare(sql).all(...values)
 const locks = connect() // reads LEASEHOLD_URL
 try {
   await locks.lock('reports', { ttl: '5s' }).run(async (guard) => {
