@@ -77,8 +77,7 @@ func tryRedsync(clients []*redis.Client, key string, ttl time.Duration) (release
 	locks := redsync.New(pools...)
 	mutex := locks.NewMutex(key, redsync.WithExpiry(ttl), redsync.WithTries(1))
 	err := mutex.TryLock()
-	var taken *redsync.ErrTaken
-	if errors.As(err, &taken) {
+	if _, taken := errors.AsType[*redsync.ErrTaken](err); taken {
 		return nil, errBusy
 	}
 	return func(ctx context.Context) error {
