@@ -61,6 +61,7 @@ class UnfinishedWorkTest extends Fixture {
             Stream.of(1).toList(),
             Arrays.asList(null, completedFuture("done")),
             unloaded,
+            unloaded.reversed(),
             Collections.unmodifiableList(unloaded))) {
       assertThat(lock.call(guard -> result) == result).isTrue();
     }

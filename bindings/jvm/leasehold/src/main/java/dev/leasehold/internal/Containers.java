@@ -31,6 +31,7 @@ public final class Containers {
   private static boolean ownsItsElements(Object container) {
     String type = container.getClass().getName();
     return type.startsWith("java.util.")
+        && !type.startsWith("java.util.ReverseOrder")
         && (!type.contains("$")
             || type.startsWith("java.util.Arrays$")
             || type.startsWith("java.util.ImmutableCollections$")
