@@ -1,22 +1,19 @@
 import dev.leasehold.*;
 import dev.leasehold.jdbc.*;
 import java.sql.DriverManager;
-import java.time.Duration;
 
-public class Writer {
-  public static void main(String[] arguments) throws Exception {
-    try (var db = DriverManager.getConnection("jdbc:sqlite:demo.db"); // closing it rolls back
-        Leasehold locks = Leasehold.fromEnvironment();
-        Guard guard = locks.lock("reports").withTtl(Duration.ofSeconds(5)).acquire()) {
-      System.out.printf("process %d holds token %d; press Enter to write%n", ProcessHandle.current().pid(), guard.fencingToken());
-      System.in.read();
-      db.setAutoCommit(false);
-      Fences.claim(db, guard);
-      db.createStatement().execute("INSERT INTO reports VALUES (" + guard.fencingToken() + ")");
-      db.commit();
-      System.out.println("written");
-    } catch (StaleTokenException error) {
-      System.out.println("rejected: " + error.getMessage());
-    }
+void main() throws Exception {
+  try (var db = DriverManager.getConnection("jdbc:sqlite:demo.db"); // closing it rolls back
+      Leasehold locks = Leasehold.fromEnvironment();
+      Guard guard = locks.lock("reports").withTtl(Duration.ofSeconds(5)).acquire()) {
+    System.out.printf("process %d holds token %d; press Enter to write%n", ProcessHandle.current().pid(), guard.fencingToken());
+    System.in.read();
+    db.setAutoCommit(false);
+    Fences.claim(db, guard);
+    db.createStatement().execute("INSERT INTO reports VALUES (" + guard.fencingToken() + ")");
+    db.commit();
+    IO.println("written");
+  } catch (StaleTokenException error) {
+    IO.println("rejected: " + error.getMessage());
   }
 }

@@ -72,7 +72,7 @@ class DocsTest extends Fixture {
     var pages = List.of("README.md", "docs/java.md", "docs/service.md", "docs/stores/memory.md");
     for (String page : pages) {
       for (String sample : blocks(page, "java")) {
-        if (!sample.contains("public class Example") && !sample.contains("addShutdownHook")) {
+        if (!sample.contains("void main()") && !sample.contains("addShutdownHook")) {
           body.append("try (var own = locks = Leasehold.connect(\"redis://127.0.0.1:6379\")) {\n");
           body.append(sample).append("}\n");
         }
