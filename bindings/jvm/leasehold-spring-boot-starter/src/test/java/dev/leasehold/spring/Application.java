@@ -81,4 +81,10 @@ class Application {
   private static String variable(String name) {
     return Objects.requireNonNull(System.getenv(name), name);
   }
+
+  /** The test servers have no TLS, which MariaDB's driver requires by default. */
+  static String jdbcUrl(String driver, URI server, String path) {
+    String query = driver.equals("mariadb") ? "?sslMode=disable" : "";
+    return "jdbc:%s://%s:%s%s%s".formatted(driver, server.getHost(), server.getPort(), path, query);
+  }
 }

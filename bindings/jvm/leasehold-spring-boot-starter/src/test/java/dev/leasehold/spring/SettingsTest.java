@@ -99,6 +99,10 @@ class SettingsTest {
           leasehold.store=datasource | memory:
           leasehold.url=memory: leasehold.username=app leasehold.password=secret | memory:
           leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL $DS.username=a@b $DS.password=secret $DS.hikari.data-source-properties.sslmode=require | jdbc:postgresql://a%40b@$SQL?sslmode=require
+          leasehold.store=datasource $DS.url=jdbc:mariadb://$SQL | jdbc:mariadb://$SQL?sslMode=verify-full
+          leasehold.store=datasource $DS.url=jdbc:mysql://$SQL?permitMysqlScheme $DS.driver-class-name=org.mariadb.jdbc.Driver | jdbc:mysql://$SQL?permitMysqlScheme=&sslMode=verify-full
+          leasehold.store=datasource $DS.url=jdbc:mariadb://$SQL?SSLMODE=trust | jdbc:mariadb://$SQL?SSLMODE=trust
+          leasehold.store=datasource $DS.url=jdbc:mariadb://$SQL $DS.hikari.data-source-properties.useSsl=false | jdbc:mariadb://$SQL?useSsl=false
           leasehold.store=redis $R.url=rediss://app:secret@$REDIS/2 | rediss://$REDIS/2?user=app
           leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT $R.ssl.enabled=true | rediss://$REDIS/0
           leasehold.store=redis $R.cluster.nodes=$REDIS,$REDIS | redis-cluster://$REDIS,$REDIS
@@ -179,6 +183,7 @@ class SettingsTest {
     for (String properties :
         new String[] {
           "leasehold.url=jdbc:mariadb://$SQL?sslMode=verify-full",
+          "leasehold.store=datasource $DS.url=jdbc:mariadb://$SQL",
           "leasehold.url=jdbc:mysql://$SQL?useSSL=true&permitMysqlScheme",
           "leasehold.store=redis $R.url=rediss://$REDIS"
         }) {
@@ -263,7 +268,7 @@ class SettingsTest {
     var server = URI.create(System.getenv(variable));
     // PostgreSQL's default database is the user's, and must stay that of the first.
     String path = driver.equals("postgresql") ? "/" : server.getPath();
-    String url = "jdbc:%s://127.0.0.1:%s%s".formatted(driver, server.getPort(), path);
+    String url = Application.jdbcUrl(driver, server, path);
     var admin = new JdbcTemplate(new DriverManagerDataSource(url, server.getUserInfo(), ""));
     Consumer<String> execute = script -> Stream.of(script.split(";")).forEach(admin::execute);
     Stream.of("first", "second").forEach(it -> execute.accept(create.replace("$", it)));
@@ -304,7 +309,7 @@ class SettingsTest {
     try (Leasehold owner = Leasehold.connect(server.toString())) {
       owner.lock("creates the tables").run(Guard::check);
     }
-    String url = "jdbc:%s://127.0.0.1:%s%s".formatted(driver, server.getPort(), server.getPath());
+    String url = Application.jdbcUrl(driver, server, server.getPath());
     var admin = new JdbcTemplate(new DriverManagerDataSource(url, server.getUserInfo(), ""));
     Consumer<String> execute = script -> Stream.of(script.split(";")).forEach(admin::execute);
     for (String user : List.of("retired", "successor")) {

@@ -40,8 +40,7 @@ class ShopTest {
     String store = System.getenv(variable);
     assumeTrue(store != null, variable);
     var server = URI.create(Objects.requireNonNull(store));
-    String url =
-        "jdbc:%s://%s:%s%s".formatted(driver, server.getHost(), server.getPort(), server.getPath());
+    String url = Application.jdbcUrl(driver, server, server.getPath());
     var jdbc = new JdbcTemplate(new DriverManagerDataSource(url, server.getUserInfo(), ""));
     jdbc.execute("DROP TABLE IF EXISTS fences, shop_account");
     jdbc.execute("CREATE TABLE shop_account (id bigint PRIMARY KEY, balance bigint NOT NULL)");

@@ -4,6 +4,6 @@ package dev.leasehold.jdbc;
 class MariadbTest extends MysqlTest {
   @Override
   String url() {
-    return jdbcUrl("mariadb", "LEASEHOLD_TEST_MYSQL");
+    return jdbcUrl("mariadb", "LEASEHOLD_TEST_MYSQL") + "&sslMode=disable";
   }
 }

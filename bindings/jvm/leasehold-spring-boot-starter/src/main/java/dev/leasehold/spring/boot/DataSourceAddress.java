@@ -4,12 +4,15 @@ import com.zaxxer.hikari.HikariDataSource;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.internal.LoginSource;
 import dev.leasehold.spring.boot.StoreAddress.Details;
+import java.sql.Driver;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.BeanUtils;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContext;
@@ -58,6 +61,9 @@ final class DataSourceAddress {
                 pool.flatMap(it -> it.get("getDataSourceProperties"))
                     .<Map<?, ?>>map(it -> (Map<?, ?>) it.value())
                     .orElse(Map.of()));
+    if (url.hasMariadbTlsDefault() && mariadbVerifiesByDefault(loader)) {
+      url = url.withProperties(Map.of("sslMode", "verify-full"));
+    }
     boolean followsUser = !url.overrides("user");
     Callable<String> password = url.overrides("password") ? null : settings.at(text).password();
     return new StoreAddress(
@@ -67,6 +73,15 @@ final class DataSourceAddress {
             ? new LoginSource(() -> settings.text("getUsername"), password)
             : password,
         pool.flatMap(it -> it.get("getSchema")).map(it -> it.value().toString()).orElse(null));
+  }
+
+  /** The client must not send the pool's password with less protection than the pool does. */
+  private static boolean mariadbVerifiesByDefault(@Nullable ClassLoader loader) {
+    String name = "org.mariadb.jdbc.Driver";
+    return ClassUtils.isPresent(name, loader)
+        && BeanUtils.instantiateClass(ClassUtils.resolveClassName(name, loader), Driver.class)
+                .getMajorVersion()
+            >= 4;
   }
 
   private static Details connectionDetails(ApplicationContext context) {

@@ -16,6 +16,7 @@ import java.util.regex.Pattern;
 final class JdbcUrl {
   private static final Pattern PARTS =
       Pattern.compile("(?is)jdbc:(postgresql|mysql|mariadb)://([^?]*)\\??(.*)");
+  private static final Pattern TLS_OPTION = Pattern.compile("(?i)(^|&)(sslMode|useSsl)(=|&|$)");
 
   private final String driver;
   private final String address;
@@ -42,6 +43,12 @@ final class JdbcUrl {
 
   boolean isPostgres() {
     return driver.equals("postgresql");
+  }
+
+  /** Whether it is for MariaDB's driver, and leaves TLS to that driver's default. */
+  boolean hasMariadbTlsDefault() {
+    return (driver.equals("mariadb") || (!isPostgres() && option("permitMysqlScheme").isPresent()))
+        && !TLS_OPTION.matcher(query).find();
   }
 
   /** The last value of an option, as it is written. */
