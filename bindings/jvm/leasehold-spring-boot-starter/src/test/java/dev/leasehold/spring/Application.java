@@ -82,9 +82,9 @@ class Application {
     return Objects.requireNonNull(System.getenv(name), name);
   }
 
-  /** The test servers have no TLS, which MariaDB's driver requires by default. */
+  /** MariaDB's driver would verify the server. Without TLS, a login to MySQL needs its key. */
   static String jdbcUrl(String driver, URI server, String path) {
-    String query = driver.equals("mariadb") ? "?sslMode=disable" : "";
+    String query = driver.equals("mariadb") ? "?sslMode=disable&allowPublicKeyRetrieval=true" : "";
     return "jdbc:%s://%s:%s%s%s".formatted(driver, server.getHost(), server.getPort(), path, query);
   }
 }

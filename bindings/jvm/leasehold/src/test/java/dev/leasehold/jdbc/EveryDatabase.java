@@ -145,7 +145,11 @@ abstract class EveryDatabase {
   }
 
   final Connection open() throws SQLException {
-    Connection db = DriverManager.getConnection(url());
+    return open(url());
+  }
+
+  final Connection open(String url) throws SQLException {
+    Connection db = DriverManager.getConnection(url);
     connections.add(db);
     db.setAutoCommit(false);
     return db;

@@ -61,7 +61,8 @@ class MysqlTest extends EveryDatabase {
   @ParameterizedTest
   @CsvSource({"READ COMMITTED, 3", "REPEATABLE READ, 4"})
   void aClaimTakesTheDocumentedStatements(String level, long expected) throws Exception {
-    Connection db = open();
+    // Otherwise Connector/J asks MySQL before each write whether the session is read-only.
+    Connection db = open(url() + "&useLocalSessionState=true");
     sql(db, "SET SESSION TRANSACTION ISOLATION LEVEL " + level);
     long before = statements(db);
     Fences.claim(db, Map.of("a", 1L));
