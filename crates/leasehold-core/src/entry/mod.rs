@@ -272,9 +272,8 @@ impl Entry {
             let limit = member.mode.limit();
             Attempt::Conflict { limit }
         } else {
-            if !turn.counter.is_current(member.token) {
-                self.members[at].token = self.next_token(turn);
-            }
+            // A failover, or a reader that took it for expired, may have left its token behind.
+            self.members[at].token = self.next_token(turn);
             self.promise(at, request, turn.now)
         };
         self.queue.retain(|waiter| waiter.owner != request.owner);

@@ -86,3 +86,15 @@ fn b13_a_live_waiter_keeps_its_place_however_long_it_waits() {
     }
     assert_eq!(world.waiters(), [owner(2), owner(3)]);
 }
+
+#[test]
+fn a_reader_whose_reply_was_lost_gets_the_token_of_those_who_have_joined_since() {
+    let mut world = World::new();
+    let first = world.take(1, Mode::Read);
+    // To one client, the first reader seems expired.
+    world.counter = world.counter.with_base(first.get());
+    let second = world.take(2, Mode::Read);
+    assert!(second > first);
+    world.counter = world.counter.with_base(0);
+    assert_eq!(world.take(1, Mode::Read), second);
+}
