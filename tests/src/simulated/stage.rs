@@ -345,6 +345,14 @@ impl Stage for Shore {
         let store = process.store();
         let mut names = store.names();
         names.retain(|name| !name.contains("}~fence"));
+        // The mark of `plain.lua` keeps expired holders for so long after their lock.
+        names.retain(|name| match store.get(name.as_bytes()) {
+            Some((Data::Sorted(holders), end)) if name.contains("}~held:") => {
+                let marked = holders.values().map(|it| *it as u64 + 17_300).max();
+                marked != *end
+            }
+            _ => true,
+        });
         // What else there is of a lock that somebody deleted is forgotten with its leases.
         let vanishes = |(_, event): &(_, Event)| matches!(event, Event::Vanish(_));
         if self.setting.plan.events.iter().any(vanishes) {

@@ -156,8 +156,12 @@ async fn tidy_up<S: Stage>(plan: &Plan, scene: Scene<S>) {
         }
     }
     sleep(MIN_HOLD + plan.outlives_clients()).await;
+    let has_crash = (plan.events.iter()).any(|(_, it)| matches!(it, Event::Crash(..)));
     for (name, value) in stage.left().await {
-        left(name, value);
+        // A crashed adopter's marker is meant to outlast its lease, by up to the longest TTL.
+        if !(has_crash && name.contains("leasehold-adopted.")) {
+            left(name, value);
+        }
     }
     drop((clients, stage));
     // Tasks that were told to end do so when they are next polled; those that only wait for a late
