@@ -107,7 +107,7 @@ fn java_with(driver: &str) -> Command {
         copy("java", "pom.xml", &home);
         run(Command::new("mvn")
             .args(["--quiet", "--batch-mode"])
-            .arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies")
+            .arg("org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies")
             .arg(format!("-DoutputDirectory={}", libraries.display()))
             .current_dir(&home));
     });
