@@ -176,6 +176,18 @@ class EarlierReads(Bank):
             self.assert_refused(Session(db))
         self.assertEqual(self.balance(), 0)
 
+    def test_a_savepoint_in_autocommit_mode_has_none_either(self) -> None:
+        path = f"{self.enterContext(TemporaryDirectory())}/bank.db"
+        engine = sa.create_engine(f"sqlite:///{path}", isolation_level="AUTOCOMMIT")
+        self.addCleanup(engine.dispose)
+        with engine.begin() as db, Session(db) as session:
+            Base.metadata.create_all(db)
+            db.execute(sa.insert(Account).values(id=7, balance=0))
+            self.account = session.get_one(Account, 7)
+            refused = self.assertRaisesRegex(Invalid, "before the lock")
+            with refused, self.locks.lock("a"), session.begin_nested():
+                session.get_one(Account, 7).balance += 1
+
     def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
         other = sa.create_engine("sqlite://")
         self.addCleanup(other.dispose)

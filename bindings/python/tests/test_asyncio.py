@@ -278,6 +278,19 @@ class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
                 self.fail("not cancelled")
         self.assertEqual(asyncio.current_task().cancelling(), 0)
 
+    async def test_a_cancellation_is_repeated_although_the_task_keeps_an_earlier_loss(self) -> None:
+        losses = []
+        for _ in range(2):
+            try:
+                async with self.locks.lock("job"):
+                    self.locks.simulate_loss("job")
+                    with suppress(asyncio.CancelledError):
+                        await asyncio.sleep(TIMEOUT)
+                    await asyncio.sleep(TIMEOUT)
+            except Lost as lost:
+                losses.append(lost)
+        self.assertEqual([type(it.__cause__) for it in losses], [asyncio.CancelledError] * 2)
+
     async def test_a_cancellation_is_repeated_if_its_task_was_ready_to_run(self) -> None:
         async def work() -> None:
             self.locks.simulate_loss("job")
@@ -288,11 +301,12 @@ class RedisCalls(Case, unittest.IsolatedAsyncioTestCase):
                         await asyncio.sleep(0)
             try:
                 await asyncio.sleep(deadline - time.monotonic())
+                self.fail("not cancelled")
             finally:
                 await asyncio.sleep(0.05)
                 cleaned.append(True)
 
-        for start in (lambda it: it, asyncio.create_task):
+        for start in (lambda it: it, asyncio.create_task, asyncio.gather):
             cleaned: list[bool] = []
             with self.subTest(start=start):
                 with self.assertRaises(Lost) as raised:

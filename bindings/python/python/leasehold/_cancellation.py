@@ -1,6 +1,7 @@
 """A cancellation that is repeated if its task swallows it."""
 
 import weakref
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -21,17 +22,17 @@ class Cancellation:
         self._sent: weakref.ref[_Message] | None = None
         self._send()
 
-    def stop(self, *_: object) -> None:
+    def stop(self) -> None:
         self._sent = None
+        # The program may keep this exception, so a later loss needs a message of its own.
+        _messages.pop(id(self._task), None)
 
     def _send(self) -> None:
         message = _messages.setdefault(id(self._task), _Message("the lock was lost"))
         self._sent = weakref.ref(message, self._on_swallowed)
         self._task.cancel(message)
-        receiver = self._task
-        while hasattr(awaited := getattr(receiver, "_fut_waiter", None), "_fut_waiter"):
-            receiver = awaited
-        self._task.get_loop().call_soon(_drop_message, receiver)
+        for task in _ready_tasks(self._task):
+            self._task.get_loop().call_soon(_drop_message, task)
 
     def _on_swallowed(self, _: object) -> None:
         with suppress(RuntimeError):  # the loop is closed
@@ -41,6 +42,17 @@ class Cancellation:
         if self._sent and not self._task.done():
             self._task.uncancel()
             self._send()
+
+
+def _ready_tasks(future: Any) -> Iterator[Any]:
+    """Follow a cancellation through awaited tasks and `gather`, to those that it could not wake."""
+    if getattr(future, "_must_cancel", False):
+        yield future
+    elif awaited := getattr(future, "_fut_waiter", None):
+        yield from _ready_tasks(awaited)
+    else:
+        for child in getattr(future, "_children", ()):
+            yield from _ready_tasks(child)
 
 
 def _drop_message(task: Any) -> None:
