@@ -89,7 +89,7 @@ impl Tls {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let provider = match self.prefers_p256 {
-            true => provider::preferring_p256(),
+            true => provider::preferring(rustls::NamedGroup::secp256r1),
             false => provider::current(),
         };
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {

@@ -9,20 +9,16 @@ use rustls::{
     crypto::{CryptoProvider, ring},
 };
 
-/// The process's provider, unchanged, or else `ring`.
+/// The process's provider, unchanged, or else `ring`. That would begin with P-384, which is slow.
 pub(crate) fn current() -> Arc<CryptoProvider> {
-    installed().unwrap_or_else(|| ring::default_provider().into())
+    preferring(NamedGroup::X25519)
 }
 
-/// The same, but `ring` sends its first key share for P-256.
-pub(super) fn preferring_p256() -> Arc<CryptoProvider> {
-    installed().unwrap_or_else(|| {
+/// The same, but `ring` sends its first key share for `group`.
+pub(super) fn preferring(group: NamedGroup) -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| {
         let mut provider = ring::default_provider();
-        (provider.kx_groups).sort_by_key(|it| it.name() != NamedGroup::secp256r1);
+        provider.kx_groups.sort_by_key(|it| it.name() != group);
         provider.into()
     })
-}
-
-fn installed() -> Option<Arc<CryptoProvider>> {
-    CryptoProvider::get_default().cloned()
 }
