@@ -179,6 +179,8 @@ async fn an_overtaken_connection_is_ended_at_the_server() {
     let config = Config::from_url(&format!("redis://{}", proxy.address())).unwrap();
     let connect = || Peer::connect(config.clone().with_call_timeout(LONG));
     let peer = retry("connect", connect).await;
+    // A subscription goes beside the first request, and its reply would cut the silence short.
+    peer.take("earlier").await;
     let request = peer.request("a");
     proxy.swallow_replies_to("lock:a");
     let failure = tokio::time::timeout(SOON, peer.try_ask(&request))
