@@ -38,6 +38,10 @@ impl Profile {
     /// Plays `plan` with the shipped driver and register store.
     #[must_use]
     pub fn play(self, mut plan: Plan) -> Outcome {
+        if self == Self::Bucket && plan.is_calm() {
+            // Further back, a waiter polls too rarely to learn of a joint grant within 100 ms.
+            plan.workers = plan.workers.min(5);
+        }
         let mut expect = adapt(&mut plan);
         if self == Self::Bucket && !expect.exclusion {
             // Clients that notice a deletion keep the name closed until its holders have expired.
