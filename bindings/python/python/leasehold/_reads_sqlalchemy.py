@@ -112,7 +112,7 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
             refusal = functools.partial(refused, f"this {mapper.class_.__name__} {problems[0]}")
             _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
             is_outermost = commits and transaction is connection.get_transaction()
-            # In that mode SQLite commits with a savepoint's release, although it has a transaction.
+            # In autocommit mode, SQLite reports a savepoint as a transaction.
             if is_outermost or connection._is_autocommit_isolation() or is_autocommit(connection):
                 raise refusal()
             # A test binds its session to an outer transaction too, but never commits that.
