@@ -6,6 +6,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import timedelta
 from types import MappingProxyType
+from typing import Annotated
 from unittest.mock import Mock
 
 import leasehold
@@ -87,7 +88,7 @@ class Locks(Case):
         self.assertTrue(self.is_free("invoices/42"))
         self.assertRaises(RuntimeError, leasehold.current_guard)
 
-    def test_the_decorator_does_not_evaluate_annotations(self) -> None:
+    def test_the_decorator_accepts_annotations_that_name_a_later_class(self) -> None:
         class Invoice:
             id = 42
 
@@ -96,6 +97,13 @@ class Locks(Case):
                 return list(leasehold.current_guard().fencing_tokens)
 
         self.assertEqual(Invoice().merge(Invoice()), ["invoices/42"])
+
+    def test_the_decorator_accepts_annotations_that_format_a_string(self) -> None:
+        @self.locks.locked("pages/{page}")
+        def fetch(page: Annotated[int, f"within {TIMEOUT} seconds"]) -> int:
+            return page
+
+        self.assertEqual(fetch(1), 1)
 
     def test_a_loss_is_raised_with_the_error_of_the_body_and_logged(self):
         with self.assertLogs("leasehold", "ERROR") as logs:

@@ -139,7 +139,7 @@ def locked[F: Callable[..., Any]](
 ) -> F:
     is_async = _is_async(work)
     # An annotation may name a class that is defined later, or only for the type checker.
-    signature = inspect.signature(work, annotation_format=annotationlib.Format.STRING)
+    signature = inspect.signature(work, annotation_format=annotationlib.Format.FORWARDREF)
     for template in templates:
         for _, field, _, _ in Formatter().parse(template):
             if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
