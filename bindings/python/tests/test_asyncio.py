@@ -35,6 +35,26 @@ class Asyncio(Case, unittest.IsolatedAsyncioTestCase):
                 group.create_task(self.lose())
         self.assertEqual([type(it) for it in raised.exception.exceptions], [Lost])
 
+    async def test_the_clean_up_after_a_gather_that_collects_errors_is_left_alone(self) -> None:
+        async def lose_after(last: asyncio.Task[None]) -> None:
+            await last
+            self.locks.simulate_loss("job")
+            await asyncio.sleep(TIMEOUT)
+
+        is_clean = False
+        with self.assertRaises(Lost):
+            async with self.locks.lock("job"):
+                last = asyncio.create_task(asyncio.sleep(0))
+                with suppress(asyncio.CancelledError):
+                    try:
+                        await asyncio.gather(lose_after(last), last, return_exceptions=True)
+                    finally:
+                        await asyncio.sleep(0.05)
+                        is_clean = True
+                await asyncio.sleep(TIMEOUT)
+                self.fail("not cancelled")
+        self.assertEqual((is_clean, asyncio.current_task().cancelling()), (True, 0))
+
     async def test_a_timeout_stays_a_timeout(self):
         with self.assertRaises(TimeoutError):
             async with asyncio.timeout(None) as timeout, self.locks.lock("job"):

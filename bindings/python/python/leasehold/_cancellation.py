@@ -4,6 +4,7 @@ import weakref
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
+lazy import asyncio
 
 
 class _Message(str):
@@ -31,8 +32,18 @@ class Cancellation:
         message = _messages.setdefault(id(self._task), _Message("the lock was lost"))
         self._sent = weakref.ref(message, self._on_swallowed)
         self._task.cancel(message)
-        for task in _ready_tasks(self._task):
-            self._task.get_loop().call_soon(_drop_message, task)
+        for future in _reached(self._task):
+            if getattr(future, "_must_cancel", False):
+                self._task.get_loop().call_soon(_drop_message, future)
+            elif hasattr(future, "_children"):
+                future.remove_done_callback(self._restore_message)  # that of an earlier `_send`
+                future.add_done_callback(self._restore_message)
+
+    def _restore_message(self, gather: Any) -> None:
+        """With `return_exceptions`, it raises a bare exception if its last child had finished."""
+        error, message = gather._exception, self._sent and self._sent()
+        if message and isinstance(error, asyncio.CancelledError) and not error.args:
+            error.args = (message,)
 
     def _on_swallowed(self, _: object) -> None:
         with suppress(RuntimeError):  # the loop is closed
@@ -44,15 +55,13 @@ class Cancellation:
             self._send()
 
 
-def _ready_tasks(future: Any) -> Iterator[Any]:
-    """Follow a cancellation through awaited tasks and `gather`, to those that it could not wake."""
-    if getattr(future, "_must_cancel", False):
-        yield future
-    elif awaited := getattr(future, "_fut_waiter", None):
-        yield from _ready_tasks(awaited)
-    else:
-        for child in getattr(future, "_children", ()):
-            yield from _ready_tasks(child)
+def _reached(future: Any) -> Iterator[Any]:
+    """Follow a cancellation through awaited tasks and `gather`."""
+    yield future
+    if awaited := getattr(future, "_fut_waiter", None):
+        yield from _reached(awaited)
+    for child in getattr(future, "_children", ()):
+        yield from _reached(child)
 
 
 def _drop_message(task: Any) -> None:
