@@ -1,7 +1,7 @@
 """An update of values that SQLAlchemy read before the lock is refused, and similar programs run."""
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -176,17 +176,37 @@ class EarlierReads(Bank):
             self.assert_refused(Session(db))
         self.assertEqual(self.balance(), 0)
 
+    def sqlite_in_autocommit_mode(self) -> Iterator[sa.Engine]:
+        for mode in (
+            {"isolation_level": "AUTOCOMMIT"},
+            {"connect_args": {"isolation_level": None}},
+        ):
+            path = f"{self.enterContext(TemporaryDirectory())}/bank.db"
+            engine = sa.create_engine(f"sqlite:///{path}", **mode)
+            self.addCleanup(engine.dispose)
+            with engine.begin() as db:
+                Base.metadata.create_all(db)
+                db.execute(sa.insert(Account).values(id=7, balance=0))
+            yield engine
+
     def test_a_savepoint_in_autocommit_mode_has_none_either(self) -> None:
-        path = f"{self.enterContext(TemporaryDirectory())}/bank.db"
-        engine = sa.create_engine(f"sqlite:///{path}", isolation_level="AUTOCOMMIT")
-        self.addCleanup(engine.dispose)
-        with engine.begin() as db, Session(db) as session:
-            Base.metadata.create_all(db)
-            db.execute(sa.insert(Account).values(id=7, balance=0))
-            self.account = session.get_one(Account, 7)
-            refused = self.assertRaisesRegex(Invalid, "before the lock")
-            with refused, self.locks.lock("a"), session.begin_nested():
-                session.get_one(Account, 7).balance += 1
+        for number, engine in enumerate(self.sqlite_in_autocommit_mode()):
+            with self.subTest(number), engine.begin() as db, Session(db) as session:
+                self.account = session.get_one(Account, 7)
+                refused = self.assertRaisesRegex(Invalid, "before the lock")
+                with refused, self.locks.lock("a"), session.begin_nested():
+                    session.get_one(Account, 7).balance += 1
+
+    def test_a_test_may_begin_its_outer_transaction_in_an_event(self) -> None:
+        for number, engine in enumerate(self.sqlite_in_autocommit_mode()):
+            sa.event.listen(engine, "begin", lambda it: it.exec_driver_sql("BEGIN"))
+            with self.subTest(number), engine.connect() as db:
+                db.begin()
+                with Session(db, join_transaction_mode="create_savepoint") as self.session:
+                    self.account = self.session.get_one(Account, 7)
+                    self.locks.locked("a")(self.deposit)()
+                self.assertEqual(db.scalar(sa.select(Account.balance)), 1)
+                self.assertRaisesRegex(Invalid, "rolled back", db.commit)
 
     def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
         other = sa.create_engine("sqlite://")

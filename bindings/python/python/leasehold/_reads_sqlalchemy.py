@@ -8,7 +8,7 @@ import functools
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import engine, event, inspect, orm, sql
 
@@ -34,6 +34,9 @@ _sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Sources]] = WeakKeyD
 # For each connection, the locks around the beginning of its transaction.
 _begun_under: WeakKeyDictionary[Any, tuple[Writes, ...]] = WeakKeyDictionary()
 
+# The transactions in autocommit mode that have had a savepoint, whose release is a commit.
+_without_begin: WeakSet[Any] = WeakSet()
+
 # The transactions that must fail at their commit, each with what makes its error.
 refusals: WeakKeyDictionary[Any, Callable[[], Exception]] = WeakKeyDictionary()
 
@@ -47,6 +50,7 @@ def listen() -> None:
     event.listen(orm.Mapper, "after_insert", _on_insert, raw=True)
     event.listen(orm.Mapper, "before_update", _on_update, raw=True)
     event.listen(engine.Engine, "begin", _on_begin)
+    event.listen(engine.Engine, "savepoint", _on_savepoint)
 
 
 def _sources_of(writes: Writes, state: Any) -> _Sources:
@@ -99,6 +103,12 @@ def _on_begin(connection: Any) -> None:
     _begun_under[connection] = watching.get()
 
 
+def _on_savepoint(connection: Any, _name: object) -> None:
+    # Afterwards, SQLite reports the savepoint as a transaction.
+    if is_autocommit(connection):
+        _without_begin.add(connection.get_transaction())
+
+
 def _on_update(mapper: Any, connection: Any, state: Any) -> None:
     readers = [
         it for it in watching.get() if state in _sources.get(it, ()) and it.excludes_others()
@@ -111,12 +121,12 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
         if all(problems) and not is_in_memory(connection):
             refusal = functools.partial(refused, f"this {mapper.class_.__name__} {problems[0]}")
             _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
-            is_outermost = commits and transaction is connection.get_transaction()
-            # In autocommit mode, SQLite reports a savepoint as a transaction.
-            if is_outermost or connection._is_autocommit_isolation() or is_autocommit(connection):
+            root = connection.get_transaction()
+            is_outermost = commits and transaction is root
+            if is_outermost or root in _without_begin or is_autocommit(connection):
                 raise refusal()
             # A test binds its session to an outer transaction too, but never commits that.
-            refusals[connection.get_transaction()] = refusal
+            refusals[root] = refusal
 
 
 def is_in_memory(connection: Any) -> bool:
