@@ -144,6 +144,27 @@ async fn what_one_late_node_has_is_not_what_is_seen() {
     assert_eq!(nodes.values("late"), ["(nil)"; 3]);
 }
 
+/// The nearest node tells the holder, whose release then reaches the others before the operator.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_force_release_counts_although_the_holder_clears_the_distant_nodes() {
+    let nodes = Nodes::start(3);
+    let (proxies, url) = nodes.behind_proxies().await;
+    let (client, operator) = (nodes.client().await, connect_with_defaults(&url).await);
+    let guard = client.lock("forced").acquire().await.unwrap();
+    let owner = guard.owner().as_str().to_owned();
+    nodes.all_have("forced", &owner).await;
+    for proxy in &proxies[1..] {
+        proxy.delay(Duration::from_millis(200));
+    }
+    let holder = async move {
+        guard.lost().await;
+        drop(guard);
+    };
+    let (forced, ()) = tokio::join!(operator.force_release("forced", &owner), holder);
+    assert!(forced.unwrap());
+    nodes.none_has("forced").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost() {
     let mut nodes = Nodes::start(3);

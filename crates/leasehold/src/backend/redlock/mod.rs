@@ -232,21 +232,15 @@ impl Backend for Redlock {
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        // The deletions cannot tell a lease from the remains of one: the first of them notifies the
+        // holder, whose release may overtake the others.
+        let holders = self.inspect(name).await?.holders;
         let answers = inspect::ask(&self.nodes, |session| {
             let (name, observed) = (name.clone(), observed.to_owned());
             async move { session.force_release(&name, &observed).await }
         });
-        let answers = answers.await?;
-        let ended = answers
-            .iter()
-            .filter(|it| matches!(it, Some(Ok(true))))
-            .count();
-        let silent = answers
-            .iter()
-            .filter(|it| !matches!(it, Some(Ok(_))))
-            .count();
-        // On fewer it was the rest of a lease that is over, and nobody held it.
-        Ok(ended > 0 && ended + silent >= self.nodes.size.majority())
+        let has_deleted = (answers.await?.iter()).any(|it| matches!(it, Some(Ok(true))));
+        Ok(has_deleted && holders.iter().any(|it| it.value == observed))
     }
 
     async fn ping(&self) -> Result<(), Failure> {
