@@ -321,13 +321,17 @@ impl Shelf {
     fn read(&self, key: &str) -> Option<Found<u64>> {
         let mut values = self.values.lock().unwrap();
         let (version, text, written) = values.values.get(key)?.clone();
-        let floor = if text.is_empty() {
+        let is_bucket = self.server.profile == Profile::Bucket;
+        let floor = if is_bucket {
+            // The date of the response.
+            self.clock.wall_micros() / 1_000_000 * 1_000_000
+        } else if text.is_empty() {
             values.next()
         } else {
             values.floor
         };
         let age = match self.clock.now() - written {
-            age if self.server.profile == Profile::Bucket => Duration::from_secs(age.as_secs()),
+            age if is_bucket => Duration::from_secs(age.as_secs()),
             age => age,
         };
         Some(Found {

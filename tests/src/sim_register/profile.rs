@@ -20,7 +20,7 @@ pub enum Profile {
     /// It has the last two of those, few connections, and rows that stay when they are free.
     MySql,
     /// Like Kubernetes, it keeps free values, so clients detect rollbacks. Waiters poll, a write
-    /// changes one key, and ages are whole seconds.
+    /// changes one key, and ages and dates are whole seconds. Tokens continue from a read's date.
     Bucket,
 }
 
