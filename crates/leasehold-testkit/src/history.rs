@@ -125,6 +125,14 @@ pub enum What {
         /// No lease from before is valid after that, on the common clock.
         until: u64,
     },
+    /// In a grace period, the store accepted a holder's reclaim; `process` and `op` mean nothing
+    /// here.
+    Reclaimed {
+        /// The lock's name.
+        name: String,
+        /// The holder's fencing token.
+        token: u64,
+    },
     /// The process's clock leapt forward by so many nanoseconds; `op` means nothing here.
     Leapt {
         /// By so much.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use leasehold::{backend::redis::scripts, clock::Clock};
+use leasehold_testkit::history::History;
 use mlua::Function;
 use tokio::{
     sync::mpsc,
@@ -51,6 +52,8 @@ pub(super) struct Process {
     loading_until: Instant,
     paused_until: Instant,
     turns: Turns,
+    /// Where it records the reclaims that it accepts.
+    pub(super) history: Option<History>,
 }
 
 /// The rare turns that were reached.
@@ -96,6 +99,7 @@ impl Host {
             loading_until: now,
             paused_until: now,
             turns,
+            history: None,
         })))
     }
 

@@ -35,6 +35,9 @@ mod stage;
 mod talk;
 mod turns;
 
+/// How much later than its lock a semaphore's key of holders expires, if `plain.lua` has marked it.
+pub const MARK_MS: u64 = 17_300;
+
 /// A reply.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(clippy::exhaustive_enums)] // tests look into them

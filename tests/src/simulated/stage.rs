@@ -21,13 +21,13 @@ use leasehold::{
 };
 use leasehold_core::register::GracePeriod;
 use leasehold_testkit::{
-    checker::{Check, Expect},
+    checker::Expect,
     sim::{self, Event, Faults, Lives, Mutant, Outcome, Plan, Setting, Stage, Weather, dice::Dice},
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    Breakage, Data, Store, Turn,
+    Breakage, Data, MARK_MS, Store, Turn,
     connection::serve,
     host::{Host, Turns},
     mishap::{Mishap, mishaps, rollback},
@@ -66,16 +66,11 @@ impl Setup {
             false => mishaps(&plan),
         };
         let (expect, turns) = (expect(&plan, &mishaps), Turns::default());
-        let mut outcome = sim::run_on(plan, &expect, self.mutant, |setting| {
+        let outcome = sim::run_on(plan, &expect, self.mutant, |setting| {
             let mut shore = Shore::new(setting, self.breakage, Arc::clone(&turns));
             shore.mishaps.clone_from(&mishaps);
             shore
         });
-        // In a grace period, a valid guard reclaims what the server has lost.
-        let begins_grace = |it: &Mishap| matches!(it, Mishap::Restart { .. } | Mishap::Crash(_));
-        if mishaps.iter().any(|(_, it)| begins_grace(it)) {
-            outcome.violations.retain(|it| it.check != Check::Outlived);
-        }
         let turns = turns.lock().unwrap().clone();
         (outcome, turns)
     }
@@ -195,8 +190,10 @@ impl Shore {
 
     /// The server of a schedule.
     fn new(setting: &Setting, breakage: Option<Breakage>, turns: Turns) -> Self {
+        let host = Host::new(setting.clocks[0].clone(), breakage, turns);
+        host.process().history = Some(setting.history.clone());
         Self {
-            host: Host::new(setting.clocks[0].clone(), breakage, turns),
+            host,
             net: Arc::new(Net {
                 weather: Arc::clone(&setting.weather),
                 lives: Arc::clone(&setting.lives),
@@ -330,7 +327,12 @@ impl Stage for Shore {
                     away,
                     loading,
                     empty,
-                } => process.restart(away, loading, empty),
+                } => {
+                    process.restart(away, loading, empty);
+                    for name in self.setting.plan.names.iter().filter(|_| empty) {
+                        self.setting.note_freed(name);
+                    }
+                }
             }
         }
     }
@@ -345,10 +347,10 @@ impl Stage for Shore {
         let store = process.store();
         let mut names = store.names();
         names.retain(|name| !name.contains("}~fence"));
-        // The mark of `plain.lua` keeps expired holders for so long after their lock.
+        // The mark keeps expired holders after their lock has gone.
         names.retain(|name| match store.get(name.as_bytes()) {
             Some((Data::Sorted(holders), end)) if name.contains("}~held:") => {
-                let marked = holders.values().map(|it| *it as u64 + 17_300).max();
+                let marked = holders.values().map(|it| *it as u64 + MARK_MS).max();
                 marked != *end
             }
             _ => true,

@@ -1,5 +1,8 @@
 //! What the server answers outside of scripts.
 
+use leasehold::backend::redis::{Prefix, scripts};
+use leasehold_testkit::history::What;
+
 use super::{Reply, Turn, host::Process, resp};
 
 impl Process {
@@ -64,6 +67,15 @@ impl Process {
         let (keys, words) = rest.split_at(count.parse().unwrap());
         drop(self.store());
         let reply = self.server().call(&function, keys, words);
+        let is_reclaim = || (scripts().iter()).any(|it| it.name() == "reclaim" && it.sha() == sha);
+        if let Some(history) = &self.history
+            && reply == Reply::Int(1)
+            && is_reclaim()
+        {
+            let name = keys[0][Prefix::default().as_str().len()..].into();
+            let token = words[1].parse().unwrap();
+            history.record("-", 0, What::Reclaimed { name, token });
+        }
         self.deliver();
         Some(reply)
     }

@@ -12,7 +12,7 @@ use leasehold_testkit::{
     checker::Check,
     sim::{self, Outcome, Plan, dice::Dice},
 };
-use leasehold_tests::simulated::{Data, Reply, Server, Setup, Store};
+use leasehold_tests::simulated::{Data, MARK_MS, Reply, Server, Setup, Store};
 
 const NOW_MS: u64 = 1_780_000_000_000;
 const NOW: u64 = NOW_MS * 1000;
@@ -164,7 +164,7 @@ impl Case {
                     (member.into_bytes(), it.expires.as_millis().cast_signed())
                 });
                 let is_plain = |it: &Member| it.mode.limit() > 0 && it.mode.weight() == 1;
-                let mark = 17_300 * u64::from(members.iter().all(is_plain));
+                let mark = MARK_MS * u64::from(members.iter().all(is_plain));
                 let end = end.map(|it| it + mark);
                 put(keys.held(), Data::Sorted(scored.collect()), end);
             }

@@ -71,6 +71,13 @@ impl Op {
             grant.ends.get_or_insert(until);
         }
     }
+
+    /// The store has the grant with `token` again.
+    fn reclaimed(&mut self, token: u64) {
+        if let Some(grant) = self.grant.as_mut().filter(|grant| grant.token == token) {
+            grant.ends = None;
+        }
+    }
 }
 
 impl fmt::Display for Op {
@@ -132,6 +139,11 @@ pub(super) fn ops(records: &[Record]) -> Vec<Op> {
             What::Freed { name, until } => {
                 for op in ops.iter_mut().filter(|op| op.name == *name) {
                     op.freed(record.at, *until);
+                }
+            }
+            What::Reclaimed { name, token } => {
+                for op in ops.iter_mut().filter(|op| op.name == *name) {
+                    op.reclaimed(*token);
                 }
             }
             What::Downgraded { deadline } => {

@@ -66,6 +66,10 @@ fn record(line: &str) -> Record {
             name: "n".into(),
             until: number(3),
         },
+        "reclaimed" => What::Reclaimed {
+            name: "n".into(),
+            token: number(3),
+        },
         "adopted" => What::Adopted {
             by: "b".into(),
             deadline: number(3),
@@ -194,6 +198,22 @@ fn holds_that_the_store_gave_up_are_not_renewed() {
     assert_eq!(failed(renewed, &stormy), [Check::Outlived]);
     let later = "0 a asks\n20 - freed 60\n20 a has 5 70\n30 a until 80\n80 a lost 80";
     assert_eq!(failed(later, &stormy), []);
+}
+
+#[test]
+fn a_reclaim_excuses_only_its_own_hold_and_only_earlier_losses() {
+    let stormy = Expect {
+        exclusion: false,
+        calm: false,
+        ..STRICT
+    };
+    let check = |events: &str| {
+        let text = format!("0 a asks\n1 a has 5 40\n{events}\n30 a until 61\n61 a lost 61");
+        failed(&text, &stormy)
+    };
+    assert_eq!(check("20 - freed 60\n25 - reclaimed 5"), []);
+    assert_eq!(check("20 - freed 60\n25 - reclaimed 6"), [Check::Outlived]);
+    assert_eq!(check("15 - reclaimed 5\n20 - freed 60"), [Check::Outlived]);
 }
 
 #[test]
