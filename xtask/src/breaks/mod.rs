@@ -12,7 +12,7 @@ use self::{
     outcome::{outcome, outcomes},
 };
 use crate::{
-    test_index,
+    test_index::{self, Test},
     tree::{File, Tree},
     workspace::{read, root},
 };
@@ -94,9 +94,13 @@ fn function<'a>(source: &'a str, name: &str) -> Option<&'a str> {
 
 fn apply(mut left: Vec<Break>) -> Result<()> {
     println!("{} breaks", left.len());
+    let sources = Tree::load()?;
+    let tests = test_index::all(&sources);
     for one in &mut left {
-        one.program.insert(0, one.packages().into());
+        one.program.insert(0, one.packages(&tests));
     }
+    // Each change of the program or of the broken crate costs a larger rebuild.
+    left.sort_by_cached_key(|it| (it.program.clone(), it.file.clone()));
     let tree = root().join("target/breaks/tree");
     check_out(&tree)?;
     // Tests that fail anyway notice nothing. All run now, so that the intact code is built once.
@@ -175,13 +179,13 @@ fn make(tree: &Path, one: &Break) -> Result<()> {
 }
 
 impl Break {
-    /// The option that selects the packages to build.
-    fn packages(&self) -> &'static str {
-        // The library's unit tests need no other member, and the others would double each rebuild.
-        if self.program == ["--lib"] && self.file.starts_with("crates/leasehold/") {
-            "--package=leasehold"
-        } else {
-            "--workspace"
+    /// The option that selects the packages to build. One crate's unit tests need no other member.
+    fn packages(&self, tests: &[Test<'_>]) -> String {
+        let selected = self.selected(tests, &[]).into_iter().flat_map(|it| it.1);
+        let crates = selected.map(|it| it.file.path.strip_prefix("crates/")?.split('/').next());
+        match Vec::from_iter(BTreeSet::from_iter(crates))[..] {
+            [Some(name)] if self.program == ["--lib"] => format!("--package={name}"),
+            _ => "--workspace".into(),
         }
     }
 
@@ -240,5 +244,20 @@ mod tests {
         let affected = affected(&tree, &earlier).unwrap();
         let rules = Vec::from_iter(affected.iter().map(|it| &*it.rule));
         assert_eq!(rules, ["file", "test", "new"]);
+    }
+
+    #[test]
+    fn a_unit_test_builds_the_crate_that_declares_it() {
+        let tree = Tree::of(&[
+            ("crates/core/src/a.rs", "#[test]\nfn inner() {}\n"),
+            ("crates/library/src/b.rs", "#[test]\nfn outer() {}\n"),
+        ]);
+        let packages = |tests: &str| {
+            let entry = format!("# rule\ncrates/core/src/a.rs\n- a\n+ b\n$ --lib -- {tests}");
+            parse(&entry).unwrap()[0].packages(&test_index::all(&tree))
+        };
+        assert_eq!(packages("inner"), "--package=core");
+        assert_eq!(packages("outer"), "--package=library");
+        assert_eq!(packages("inner outer"), "--workspace");
     }
 }
