@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{
     dist, licences, lint, servers, test,
-    workspace::{cargo, read, root, run as run_command},
+    workspace::{cargo, is_ci, read, root, run as run_command},
 };
 
 /// The libraries that are published, each after those that it needs.
@@ -88,6 +88,7 @@ fn rustdoc() -> Result<()> {
 /// Lints the code for other systems. Zig compiles the C parts of dependencies; nothing is linked.
 fn platforms() -> Result<()> {
     const EVERYTHING: &str = "--workspace --all-features --all-targets";
+    let offered = read(Command::new("rustup").args(["target", "list"]))?;
     for (target, what) in [
         ("aarch64-apple-darwin", EVERYTHING),
         ("x86_64-apple-darwin", EVERYTHING),
@@ -98,6 +99,11 @@ fn platforms() -> Result<()> {
         ("aarch64-linux-android", "--package leasehold"),
         ("x86_64-unknown-freebsd", "--package leasehold"),
     ] {
+        // A mirror of rustup's downloads may have only some targets.
+        if !is_ci() && !offered.split_whitespace().any(|it| it == target) {
+            println!("skipped: the lint for {target}, which `rustup target list` does not offer");
+            continue;
+        }
         run_command(Command::new("rustup").args(["target", "add", target]))?;
         let mut lint = match what.contains("--all-features") {
             true => dist::zigbuild()?,

@@ -36,6 +36,11 @@ pub(crate) fn servers() -> PathBuf {
         .map_or_else(|| root().join("target/servers"), PathBuf::from)
 }
 
+/// Whether `CI=true`, where no check may be skipped.
+pub(crate) fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|it| it == "true")
+}
+
 /// `cargo` in the workspace's folder.
 pub(crate) fn cargo() -> Command {
     tool(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))

@@ -4,7 +4,7 @@
 use std::os::unix::fs::symlink;
 #[cfg(windows)]
 use std::os::windows::fs::symlink_file as symlink;
-use std::{env, fmt, fs, process::Command, sync::Mutex};
+use std::{fmt, fs, process::Command, sync::Mutex};
 
 use anyhow::{Context, Result, ensure};
 
@@ -13,7 +13,7 @@ use self::{
     catalog::{CURRENT_ETCD, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server},
     programs::missing_message,
 };
-use crate::workspace::{read, root, servers};
+use crate::workspace::{is_ci, read, root, servers};
 
 mod catalog;
 #[allow(unreachable_pub)] // public in the test kit
@@ -61,7 +61,7 @@ impl Missing {
 
     /// [`Missing::deny`] if `CI=true`, where nothing may be left out.
     pub(crate) fn deny_in_ci(&self) -> Result<()> {
-        if env::var("CI").is_ok_and(|it| it == "true") {
+        if is_ci() {
             self.deny()?;
         }
         Ok(())
