@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_tests::simulated::redlock::{Link, Quorum};
+use leasehold::Renew;
+use leasehold_tests::simulated::{
+    Reply,
+    redlock::{Link, Quorum},
+};
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
@@ -33,4 +37,22 @@ async fn a_slow_node_fails_no_call_and_its_backlog_is_bounded() {
             "a lock was left behind"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_force_release_waits_for_a_hung_node_once_and_still_reaches_it() {
+    let quorum = Quorum::new(1, 3, Duration::from_secs(60));
+    let link = Link::new(2, 0);
+    let (client, operator) = (quorum.connect(link).await, quorum.connect(link).await);
+    let lock = client.lock("a").with_renew(Renew::Never);
+    let guard = lock.acquire().await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    quorum.hang(2, true);
+    let began = quorum.now();
+    let forced = operator.force_release("a", guard.owner().as_str()).await;
+    assert!(forced.unwrap());
+    assert!(quorum.now() - began < Duration::from_millis(1500));
+    quorum.hang(2, false);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(quorum.command(2, &["EXISTS", "lock:a"]), Reply::Int(0));
 }

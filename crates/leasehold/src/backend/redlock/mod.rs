@@ -47,6 +47,7 @@ use crate::clock::Clock;
 mod acquire;
 mod ballot;
 mod config;
+mod force;
 mod health;
 mod inspect;
 mod loss;
@@ -232,15 +233,7 @@ impl Backend for Redlock {
     }
 
     async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        // The deletions cannot tell a lease from the remains of one: the first of them notifies the
-        // holder, whose release may overtake the others.
-        let holders = self.inspect(name).await?.holders;
-        let answers = inspect::ask(&self.nodes, |session| {
-            let (name, observed) = (name.clone(), observed.to_owned());
-            async move { session.force_release(&name, &observed).await }
-        });
-        let has_deleted = (answers.await?.iter()).any(|it| matches!(it, Some(Ok(true))));
-        Ok(has_deleted && holders.iter().any(|it| it.value == observed))
+        force::run(&self.nodes, name, observed).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {
