@@ -11,6 +11,7 @@ from sqlalchemy.orm import Session, registry
 from bank import MYSQL, Account, Bank, Base
 from leasehold import Guard, Invalid
 from leasehold.fence import claim
+from support import TIMEOUT
 
 
 class EarlierReads(Bank):
@@ -176,11 +177,10 @@ class EarlierReads(Bank):
             self.assert_refused(Session(db))
         self.assertEqual(self.balance(), 0)
 
-    def sqlite_in_autocommit_mode(self) -> Iterator[sa.Engine]:
-        for mode in (
-            {"isolation_level": "AUTOCOMMIT"},
-            {"connect_args": {"isolation_level": None}},
-        ):
+    def sqlite_files(self) -> Iterator[sa.Engine]:
+        """In none of these modes does the driver send BEGIN before a savepoint."""
+        driver = {"connect_args": {"isolation_level": None}}
+        for mode in ({"isolation_level": "AUTOCOMMIT"}, driver, {}):
             path = f"{self.enterContext(TemporaryDirectory())}/bank.db"
             engine = sa.create_engine(f"sqlite:///{path}", **mode)
             self.addCleanup(engine.dispose)
@@ -189,16 +189,31 @@ class EarlierReads(Bank):
                 db.execute(sa.insert(Account).values(id=7, balance=0))
             yield engine
 
-    def test_a_savepoint_in_autocommit_mode_has_none_either(self) -> None:
-        for number, engine in enumerate(self.sqlite_in_autocommit_mode()):
+    def test_a_savepoint_without_a_begin_has_none_either(self) -> None:
+        for number, engine in enumerate(self.sqlite_files()):
             with self.subTest(number), engine.begin() as db, Session(db) as session:
                 self.account = session.get_one(Account, 7)
                 refused = self.assertRaisesRegex(Invalid, "before the lock")
                 with refused, self.locks.lock("a"), session.begin_nested():
                     session.get_one(Account, 7).balance += 1
 
+    def test_a_savepoint_from_before_the_first_lock_of_a_process_has_none_either(self) -> None:
+        url = next(self.sqlite_files()).url
+        child = self.start(f"""
+            import sqlalchemy as sa
+            from sqlalchemy.orm import Session
+            from bank import Account
+            engine = sa.create_engine("{url}", isolation_level="AUTOCOMMIT")
+            with engine.begin() as db, Session(db) as session, session.begin_nested():
+                account = session.get(Account, 7)
+                with locks.lock("a"):
+                    session.get(Account, 7).balance += 1
+                    session.flush()
+            """)
+        self.assertIn("was loaded before the lock", child.communicate(timeout=TIMEOUT)[1])
+
     def test_a_test_may_begin_its_outer_transaction_in_an_event(self) -> None:
-        for number, engine in enumerate(self.sqlite_in_autocommit_mode()):
+        for number, engine in enumerate(self.sqlite_files()):
             sa.event.listen(engine, "begin", lambda it: it.exec_driver_sql("BEGIN"))
             with self.subTest(number), engine.connect() as db:
                 db.begin()

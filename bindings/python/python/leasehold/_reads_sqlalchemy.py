@@ -8,7 +8,7 @@ import functools
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Any
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from sqlalchemy import engine, event, inspect, orm, sql
 
@@ -34,8 +34,8 @@ _sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Sources]] = WeakKeyD
 # For each connection, the locks around the beginning of its transaction.
 _begun_under: WeakKeyDictionary[Any, tuple[Writes, ...]] = WeakKeyDictionary()
 
-# The transactions in autocommit mode that have had a savepoint, whose release is a commit.
-_without_begin: WeakSet[Any] = WeakSet()
+# For each SQLite connection, whether its outermost savepoint came without a BEGIN.
+_lacks_begin: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
 
 # The transactions that must fail at their commit, each with what makes its error.
 refusals: WeakKeyDictionary[Any, Callable[[], Exception]] = WeakKeyDictionary()
@@ -104,9 +104,17 @@ def _on_begin(connection: Any) -> None:
 
 
 def _on_savepoint(connection: Any, _name: object) -> None:
-    # Afterwards, SQLite reports the savepoint as a transaction.
-    if is_autocommit(connection):
-        _without_begin.add(connection.get_transaction())
+    # Afterwards, the driver reports the savepoint itself as a transaction.
+    if connection.dialect.name == "sqlite" and not connection.in_nested_transaction():
+        driver = connection.connection.driver_connection
+        _lacks_begin[connection] = not getattr(driver, "in_transaction", True)
+
+
+def _commits_at_release(connection: Any) -> bool:
+    """Without a BEGIN, SQLite commits when it releases the outermost savepoint."""
+    # A savepoint from before the process's first lock has no entry.
+    lacks_begin = _lacks_begin.get(connection, connection._is_autocommit_isolation())
+    return bool(lacks_begin and connection.in_nested_transaction())
 
 
 def _on_update(mapper: Any, connection: Any, state: Any) -> None:
@@ -123,7 +131,7 @@ def _on_update(mapper: Any, connection: Any, state: Any) -> None:
             _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
             root = connection.get_transaction()
             is_outermost = commits and transaction is root
-            if is_outermost or root in _without_begin or is_autocommit(connection):
+            if is_outermost or is_autocommit(connection) or _commits_at_release(connection):
                 raise refusal()
             # A test binds its session to an outer transaction too, but never commits that.
             refusals[root] = refusal
