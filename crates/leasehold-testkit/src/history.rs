@@ -125,8 +125,8 @@ pub enum What {
         /// No lease from before is valid after that, on the common clock.
         until: u64,
     },
-    /// In a grace period, the store accepted a holder's reclaim; `process` and `op` mean nothing
-    /// here.
+    /// In a grace period, the store accepted this holder's reclaim. The process is `-` for a
+    /// multi-lock, whose name and token tell the acquisition.
     Reclaimed {
         /// The lock's name.
         name: String,

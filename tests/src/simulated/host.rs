@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold::{backend::redis::scripts, clock::Clock};
-use leasehold_testkit::history::History;
+use leasehold_testkit::sim::Setting;
 use mlua::Function;
 use tokio::{
     sync::mpsc,
@@ -53,7 +53,7 @@ pub(super) struct Process {
     paused_until: Instant,
     turns: Turns,
     /// Where it records the reclaims that it accepts.
-    pub(super) history: Option<History>,
+    pub(super) setting: Option<Setting>,
 }
 
 /// The rare turns that were reached.
@@ -99,7 +99,7 @@ impl Host {
             loading_until: now,
             paused_until: now,
             turns,
-            history: None,
+            setting: None,
         })))
     }
 

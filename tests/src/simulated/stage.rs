@@ -191,7 +191,7 @@ impl Shore {
     /// The server of a schedule.
     fn new(setting: &Setting, breakage: Option<Breakage>, turns: Turns) -> Self {
         let host = Host::new(setting.clocks[0].clone(), breakage, turns);
-        host.process().history = Some(setting.history.clone());
+        host.process().setting = Some(setting.clone());
         Self {
             host,
             net: Arc::new(Net {
@@ -316,6 +316,12 @@ impl Stage for Shore {
             match mishap {
                 Mishap::Snapshot => saved = process.store().snapshot(),
                 Mishap::Crash(away) => {
+                    for name in &self.setting.plan.names {
+                        let key = format!("{}{name}", Prefix::default().as_str());
+                        if process.store().text(key.as_bytes()) != saved.text(key.as_bytes()) {
+                            self.setting.note_freed(name);
+                        }
+                    }
                     process.restart(away, Duration::ZERO, false);
                     *process.store() = saved.snapshot();
                 }

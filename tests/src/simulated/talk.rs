@@ -1,7 +1,9 @@
 //! What the server answers outside of scripts.
 
-use leasehold::backend::redis::{Prefix, scripts};
-use leasehold_testkit::history::What;
+use leasehold::backend::{
+    Owner,
+    redis::{Prefix, scripts},
+};
 
 use super::{Reply, Turn, host::Process, resp};
 
@@ -68,13 +70,13 @@ impl Process {
         drop(self.store());
         let reply = self.server().call(&function, keys, words);
         let is_reclaim = || (scripts().iter()).any(|it| it.name() == "reclaim" && it.sha() == sha);
-        if let Some(history) = &self.history
+        if let Some(setting) = &self.setting
             && reply == Reply::Int(1)
             && is_reclaim()
         {
-            let name = keys[0][Prefix::default().as_str().len()..].into();
-            let token = words[1].parse().unwrap();
-            history.record("-", 0, What::Reclaimed { name, token });
+            let name = &keys[0][Prefix::default().as_str().len()..];
+            let owner = Owner::parse(words[0]).unwrap();
+            setting.note_reclaimed(name, &owner, words[1].parse().unwrap());
         }
         self.deliver();
         Some(reply)

@@ -142,7 +142,8 @@ pub(super) fn ops(records: &[Record]) -> Vec<Op> {
                 }
             }
             What::Reclaimed { name, token } => {
-                for op in ops.iter_mut().filter(|op| op.name == *name) {
+                let is_its = |op: &Op| key.0 == "-" || key == (op.process.as_str(), op.op);
+                for op in ops.iter_mut().filter(|op| op.name == *name && is_its(op)) {
                     op.reclaimed(*token);
                 }
             }

@@ -211,9 +211,11 @@ fn a_reclaim_excuses_only_its_own_hold_and_only_earlier_losses() {
         let text = format!("0 a asks\n1 a has 5 40\n{events}\n30 a until 61\n61 a lost 61");
         failed(&text, &stormy)
     };
+    assert_eq!(check("20 - freed 60\n25 a reclaimed 5"), []);
+    assert_eq!(check("20 - freed 60\n25 b reclaimed 5"), [Check::Outlived]);
     assert_eq!(check("20 - freed 60\n25 - reclaimed 5"), []);
     assert_eq!(check("20 - freed 60\n25 - reclaimed 6"), [Check::Outlived]);
-    assert_eq!(check("15 - reclaimed 5\n20 - freed 60"), [Check::Outlived]);
+    assert_eq!(check("15 a reclaimed 5\n20 - freed 60"), [Check::Outlived]);
 }
 
 #[test]

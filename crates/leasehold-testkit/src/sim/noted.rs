@@ -65,7 +65,7 @@ impl<B> Noted<B> {
 }
 
 /// Whose acquisition this is: the workers write it into the label, unless it is of several.
-fn record(history: &History, owner: &Owner, what: What) {
+pub(super) fn record(history: &History, owner: &Owner, what: What) {
     let label = owner.label();
     let whose = label
         .split_once('/')

@@ -5,10 +5,14 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use leasehold::{backend::Backend, clock::Clock};
+use leasehold::{
+    backend::{Backend, Owner},
+    clock::Clock,
+};
 use tokio::sync::Notify;
 
 use super::{
+    noted,
     plan::{Event, Plan},
     weather::Weather,
 };
@@ -58,6 +62,12 @@ impl Setting {
         let until = self.history.now() + u64::try_from(longest).unwrap_or(u64::MAX);
         let name = name.into();
         self.history.record("-", 0, What::Freed { name, until });
+    }
+
+    /// Writes down that the store has accepted the reclaim of `owner`.
+    pub fn note_reclaimed(&self, name: &str, owner: &Owner, token: u64) {
+        let name = name.into();
+        noted::record(&self.history, owner, What::Reclaimed { name, token });
     }
 
     pub(crate) fn new(plan: &Plan) -> Self {
