@@ -100,6 +100,8 @@ struct Values {
     in_batch: bool,
     /// Drawn after the last failover.
     floor: u64,
+    /// When an operator last deleted a value, in microseconds of the wall clock.
+    deleted_at: u64,
 }
 
 /// A key and its value, as a notification carries them.
@@ -199,7 +201,9 @@ impl Stage for Archive {
     async fn befall(&self, event: &Event) -> Vec<String> {
         match event {
             Event::Vanish(name) | Event::Revoke(name) => {
-                self.shelf.values.lock().unwrap().values.remove(*name);
+                let mut values = self.shelf.values.lock().unwrap();
+                values.values.remove(*name);
+                values.deleted_at = self.shelf.clock.wall_micros();
                 vec![(*name).to_owned()]
             }
             _ => Vec::new(),
@@ -323,8 +327,9 @@ impl Shelf {
         let (version, text, written) = values.values.get(key)?.clone();
         let is_bucket = self.server.profile == Profile::Bucket;
         let floor = if is_bucket {
-            // The date of the response.
-            self.clock.wall_micros() / 1_000_000 * 1_000_000
+            // The date of the response. A real one cannot order the tokens within the second of a
+            // deletion, which is a known limit.
+            (self.clock.wall_micros() / 1_000_000 * 1_000_000).max(values.deleted_at)
         } else if text.is_empty() {
             values.next()
         } else {
