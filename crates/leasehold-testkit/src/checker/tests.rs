@@ -38,11 +38,7 @@ fn record(line: &str) -> Record {
             weight: 1,
         }),
         "ticket" => What::Answered {
-            answer: Answer::Queued {
-                ticket: number(3),
-                place: 0,
-                at_once: false,
-            },
+            answer: queued(number(3)),
             owner: words[1].into(),
         },
         "has" => What::Granted {
@@ -95,6 +91,14 @@ fn record(line: &str) -> Record {
         process: process.into(),
         op: op.parse().unwrap(),
         what,
+    }
+}
+
+const fn queued(ticket: u64) -> Answer {
+    Answer::Queued {
+        ticket,
+        place: 0,
+        at_once: false,
     }
 }
 
