@@ -177,6 +177,13 @@ class EarlierReads(Bank):
             self.assert_refused(Session(db))
         self.assertEqual(self.balance(), 0)
 
+    def test_the_drivers_own_autocommit_mode_has_none_either(self) -> None:
+        url = next(self.sqlite_files()).url
+        engine = sa.create_engine(url, connect_args={"autocommit": True})
+        self.addCleanup(engine.dispose)
+        with engine.begin() as db:
+            self.assert_refused(Session(db))
+
     def sqlite_files(self) -> Iterator[sa.Engine]:
         """In none of these modes does the driver send BEGIN before a savepoint."""
         driver = {"connect_args": {"isolation_level": None}}

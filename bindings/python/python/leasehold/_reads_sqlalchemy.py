@@ -190,9 +190,13 @@ def _has_older_snapshot(connection: Any, writes: Writes) -> bool:
 
 
 def is_autocommit(connection: Any) -> bool:
+    driver = connection.connection.driver_connection
     # A program can leave SQLite's driver in that mode, and send BEGIN itself.
-    if getattr(connection.connection.driver_connection, "in_transaction", False) is True:
+    if getattr(driver, "in_transaction", False) is True:
         return False
+    # SQLAlchemy overlooks this attribute of `sqlite3`.
+    if getattr(driver, "autocommit", False) is True:
+        return True
     try:
         return bool(connection.dialect.detect_autocommit_setting(connection.connection))
     except AttributeError, NotImplementedError:  # it is new in 2.0.43, and optional
