@@ -265,9 +265,10 @@ async fn no_waiter_is_served_in_a_grace_period() {
     assert!(client.force_release("forced", &owner).await.unwrap());
     guards.remove(0).release().await.unwrap();
     assert_eq!(server.cli(&["EXISTS", "lock:released"]), "0");
-    // A reclaim in flight restores the lock until its holder hears of the force-release.
+    // A reclaim in flight restores the lock until its holder drops the lost guard.
     let forced = server.cli(&["GET", "lock:forced"]);
     assert!(forced == "(nil)" || forced.starts_with(&owner), "{forced}");
+    timeout(SOON, guards.remove(0).lost()).await.unwrap();
     let pushed = waiters.pop().unwrap();
     for waiter in waiters {
         drop(timeout(SOON, waiter).await.unwrap().unwrap());
