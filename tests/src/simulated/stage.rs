@@ -317,8 +317,9 @@ impl Stage for Shore {
                 Mishap::Snapshot => saved = process.store().snapshot(),
                 Mishap::Crash(away) => {
                     for name in &self.setting.plan.names {
-                        let key = format!("{}{name}", Prefix::default().as_str());
-                        if process.store().text(key.as_bytes()) != saved.text(key.as_bytes()) {
+                        let keys = Keys::new(&Prefix::default(), &Name::new(*name).unwrap());
+                        let lock = keys.lock().as_bytes();
+                        if process.store().text(lock) != saved.text(lock) {
                             self.setting.note_freed(name);
                         }
                     }
