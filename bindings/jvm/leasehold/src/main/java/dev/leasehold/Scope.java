@@ -111,7 +111,7 @@ final class Scope {
 
   private static <T extends @Nullable Object> T requireFinished(T result) {
     LazyTypes.requireFinished(
-        result, "use callAsync with one future of all the work, such as mono.toFuture()");
+        result, "use callAsync with one future of all the work, as in guard -> mono.toFuture()");
     return result;
   }
 
