@@ -61,11 +61,6 @@ struct Service;
 #[doc = include_str!("../../docs/stores/postgres.md")]
 struct PostgresStore;
 
-/// The program of the Redlock store's page.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/stores/redlock.md")]
-struct RedlockStore;
-
 /// The README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
