@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let store = Store::find(global)?;
     let client = store.connect().await?;
     if args.forget {
-        return forget(&client, &args.names, global, reporter).await;
+        return forget(&client, &store, &args.names, global, reporter).await;
     }
     if changes_pause {
         let change = pause::run(args, crontab.as_ref(), (&client, &store), global, reporter);
@@ -337,6 +337,7 @@ fn row(job: &JobRecord, verbose: bool) -> [String; 12] {
 
 async fn forget(
     client: &Client,
+    store: &Store,
     names: &[String],
     global: &Global,
     reporter: &Reporter,
@@ -346,7 +347,8 @@ async fn forget(
         match client.forget_job(name).await {
             Ok(true) => {}
             Ok(false) => {
-                reporter.say(Level::Note, format!("{} has no record", word(name)));
+                let message = format!("{} has no record in {store}", word(name));
+                reporter.say(Level::Note, message);
                 missing.push(name);
             }
             Err(error) => damaged.push(report_damage(name, error, reporter)?),

@@ -27,7 +27,7 @@ pub(crate) async fn run(
     let store = Store::find(global)?;
     let client = store.wait_for(Waiting::NOT, reporter).await?;
     if let Some(name) = &args.force {
-        return force(&client, name, args, global.json, reporter).await;
+        return force(&client, &store, name, args, global.json, reporter).await;
     }
     if let Some(given) = given {
         let released = client.release(given).await;
@@ -56,6 +56,7 @@ fn given(text: &str) -> Result<Lease, Problem> {
 /// Ends what holds `name`, and says whom that hit.
 async fn force(
     client: &Client,
+    store: &Store,
     name: &str,
     args: &Release,
     json: bool,
@@ -81,7 +82,7 @@ async fn force(
     if exit == Exit::NO {
         let how = match show::held(&holders) {
             Some(held) if args.owner.is_some() => format!("{held}, and not by that owner"),
-            _ => "not held".into(),
+            _ => format!("not held in {store}"),
         };
         reporter.say(Level::Note, format!("{} is {how}", lock(name)));
     }

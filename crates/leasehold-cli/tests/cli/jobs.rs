@@ -79,7 +79,9 @@ fn a_failure_is_shown_and_checked_until_a_rerun_succeeds() {
     assert_eq!(ask(store, "jobs --check job").code(), 0);
     assert_eq!(record(store)["last_success"]["manual"], true);
     assert_eq!(ask(store, "jobs --forget job").code(), 0);
-    assert_eq!(ask(store, "jobs --forget job").code(), 1);
+    let again = ask(store, "jobs --forget job");
+    let note = format!("note: job has no record in {}\n", store.url());
+    assert_eq!((again.code(), again.stderr), (1, note));
     let late = start(store, "", "echo late").end();
     assert_eq!(
         (late.code(), late.stdout + &late.stderr),

@@ -140,10 +140,8 @@ fn force_wants_to_be_meant_and_says_whom_it_hit() {
         "{said:?}"
     );
     let again = store.ask(["release", "--force", "j", "--yes"]);
-    assert_eq!(
-        (again.code(), again.stderr.as_str()),
-        (1, "note: lock \"j\" is not held\n")
-    );
+    let note = format!("note: lock \"j\" is not held in {}\n", store.url());
+    assert_eq!((again.code(), again.stderr), (1, note));
 }
 
 #[test]

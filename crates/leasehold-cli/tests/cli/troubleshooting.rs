@@ -38,8 +38,14 @@ impl Sample {
         Self { arguments, output }
     }
 
+    /// Runs the command, with `store` in place of the page's.
+    fn run(&self, store: &Store) -> Said {
+        let words = self.arguments.split(' ');
+        store.ask(words.map(|word| word.replace("redis://locks.internal", &store.url())))
+    }
+
     fn check(&self, store: &Store) {
-        self.assert_shows(&store.ask(self.arguments.split(' ')));
+        self.assert_shows(&self.run(store));
     }
 
     /// A sample with `...` is an excerpt. Any other must be the whole output.
@@ -175,7 +181,7 @@ fn the_check_for_monitors_prints_and_exits_as_its_page_shows() {
     run_job(&store, "report", 3);
     let sample = Sample::under("Monitoring scheduled jobs");
     let (table, status) = sample.output.split_once("$ echo $?\n").unwrap();
-    let said = store.ask(sample.arguments.split(' '));
+    let said = sample.run(&store);
     assert_eq!(said.code().to_string(), status.trim());
     assert_eq!(
         without_figures(&said.stdout, &host_name()),
@@ -189,7 +195,7 @@ fn status_shows_the_last_failure_as_its_page_does() {
     run_job(&store, "report", 3);
     run_job(&store, "report --now", 0);
     let sample = Sample::under("Finding a failure after the job has recovered");
-    let said = store.ask(sample.arguments.split(' '));
+    let said = sample.run(&store);
     let failure = |text: &str, host: &str| {
         let line = text.lines().find(|it| it.contains("last failure:"));
         without_figures(&line.expect(text).replace(',', ""), host)
