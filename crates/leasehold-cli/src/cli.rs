@@ -128,7 +128,7 @@ pub(crate) enum Command {
     /// Run a command while holding a lock
     ///
     /// The lock is renewed until the command and all its descendants have exited. If renewal fails,
-    /// they get TERM when only the grace period is left, and KILL shortly before the lease expires.
+    /// they get TERM when only the stop timeout is left, and KILL shortly before the lease expires.
     /// A guard process does this even if leasehold itself is killed or stopped.
     Run(Run),
     /// Run one crontab on several hosts, each line on only one of them

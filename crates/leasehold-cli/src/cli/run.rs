@@ -59,8 +59,8 @@ pub(crate) struct Holding {
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     #[arg(help_heading = LIMITS)]
     pub(crate) max_hold: Option<Duration>,
-    /// Send TERM this long before the lease expires: at most a third of the TTL [default: a quarter
-    /// of the TTL, at most 5s]
+    /// The stop timeout: send TERM this long before the lease expires; at most a third of the TTL
+    /// [default: a quarter of the TTL, at most 5s]
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     #[arg(help_heading = LIMITS)]
     pub(crate) grace: Option<Duration>,

@@ -56,7 +56,7 @@ impl LockedCommand<'_> {
     ///
     /// # Errors
     ///
-    /// The grace period does not fit into the TTL.
+    /// The stop timeout does not fit into the TTL.
     pub(super) fn check(&self) -> Result<(), Problem> {
         // Without --ttl it is the store's own, which is not known yet.
         let longest = self.holding.ttl.unwrap_or(Ttl::MAX.get());
@@ -204,7 +204,7 @@ impl LockedCommand<'_> {
         run: Option<&JobGuard>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
-        // The granted TTL may rule the grace period out.
+        // The granted TTL may rule the stop timeout out.
         let options = self.options(held, self.job.as_ref().is_some_and(Job::is_detached))?;
         let ready = match work {
             Work::Command(ready) => ready,

@@ -78,7 +78,7 @@ fn start_with_trap(store: &Store, grace: &str, cleanup: &str) -> Running {
     running
 }
 
-/// The grace period ends while `launcher` waits for its work.
+/// The stop timeout ends while `launcher` waits for its work.
 fn work_of_a_trap_ends(launcher: &str) {
     let (store, work) = (Store::new(), Marker::new());
     let cleanup = format!(
