@@ -1,5 +1,6 @@
 // Checks arguments at run time, so that plain JavaScript never has one ignored.
 
+import { Invalid } from './errors'
 import type { Abortable } from './types'
 
 export function text(value: unknown, what: string, hint?: string): string {
@@ -11,7 +12,7 @@ export function text(value: unknown, what: string, hint?: string): string {
 export function encode(options: object | undefined, extra: readonly never[] = []): string {
   const given = entries(options, extra)
   if (given.length === 0) return '{}'
-  return JSON.stringify(Object.fromEntries(given.map(([key, value]) => [key, plain(value)])))
+  return JSON.stringify(Object.fromEntries(given.map(([key, value]) => [key, plain(key, value)])))
 }
 
 /** The signal among the options of one call. Throws its reason if it is already aborted. */
@@ -43,7 +44,7 @@ export function kindOf(value: unknown): string {
   return (value as object | undefined)?.constructor?.name ?? tag(value)
 }
 
-function entries(options: object | undefined, extra: readonly never[]): [string, unknown][] {
+export function entries(options: object | undefined, extra: readonly never[]): [string, unknown][] {
   if (extra.length > 0) throw new TypeError('too many arguments: the options come last')
   if (options === undefined) return []
   if (tag(options) !== 'Object')
@@ -60,8 +61,16 @@ function entries(options: object | undefined, extra: readonly never[]): [string,
 }
 
 /** Replaces what JSON would drop or turn into `null` with a value that the addon refuses. */
-function plain(value: unknown): unknown {
+function plain(key: string, value: unknown): unknown {
   if (typeof value === 'number') return Number.isFinite(value) ? value : -1
   if (typeof value === 'string' || typeof value === 'boolean') return value
+  if (tag(value) === 'Temporal.Duration') return milliseconds(key, value as Temporal.Duration)
   return value === undefined || value === null ? null : {}
+}
+
+function milliseconds(key: string, duration: Temporal.Duration): number {
+  if (duration.years || duration.months)
+    throw new Invalid(`${key} has months or years, whose length varies: use days`)
+  // Weeks need a date. One without a time zone gives every day 24 hours.
+  return duration.total({ unit: 'milliseconds', relativeTo: '2000-01-01' })
 }

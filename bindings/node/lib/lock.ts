@@ -68,7 +68,7 @@ export class Lock {
     for (const [key, it] of Object.entries(defaults.get(this.#client) ?? {})) {
       if (key !== 'wait' || (!period && value === undefined)) options[key] ??= it
     }
-    return client.acquire(blocking, names, JSON.stringify(options), value, period)
+    return client.acquire(blocking, names, encode(options), value, period)
   }
 
   async #acquire(blocking: boolean, options: Abortable | undefined, extra: never[]) {

@@ -1,5 +1,6 @@
-/** Milliseconds, or a string with a unit such as `'500ms'`, `'5s'` or `'1h'`. */
-export type Duration = number | string
+/** Milliseconds, a string with a unit such as `'500ms'`, `'5s'` or `'1h'`, or a `Temporal.Duration`. */
+// Described by its shape, so that a program compiles without the types of Temporal.
+export type Duration = number | string | { readonly [Symbol.toStringTag]: 'Temporal.Duration' }
 
 export interface ClientOptions extends Pick<LockOptions, 'wait' | 'ttl' | 'label'> {
   /**

@@ -37,7 +37,10 @@ function lazyKind(value: unknown): string {
   if (hasMethod(value, 'then')) return 'queries that nobody has awaited'
   const type = tag(value)
   if (type.endsWith('Generator')) return 'a generator'
-  return type.endsWith('Iterator Helper') ? 'a lazy iterator' : ''
+  const isIterable = Symbol.iterator in value || Symbol.asyncIterator in value
+  // An iterator over a collection in memory has its name, as in "Array Iterator" or "Map Iterator".
+  const isLazy = isIterable && hasMethod(value, 'next') && !type.endsWith(' Iterator')
+  return isLazy ? 'a lazy iterator' : ''
 }
 
 /** If asked for a property that it lacks, a mock invents it, and a strict proxy throws. */

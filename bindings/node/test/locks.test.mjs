@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
-import { getEventListeners, once } from 'node:events'
+import { getEventListeners, on, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { DatabaseSync } from 'node:sqlite'
 import { inspect } from 'node:util'
 import { Busy, connect, Invalid, Lost } from 'leasehold'
 import { isFree, logs, testOn, until } from './support.mjs'
@@ -223,7 +224,8 @@ test('work that is returned unfinished is refused', async (locks) => {
   // biome-ignore lint/suspicious/noThenProperty: it stands for a query that starts when awaited
   const query = { then: assert.fail }
   const lazy = [[done, pending], new Set([pending]), [query], { subscribe() {}, pipe() {} }]
-  lazy.push([1].values().map(String), Iterator.concat([1]))
+  lazy.push([1].values().map(String), Iterator.concat([1]), new ReadableStream().values())
+  lazy.push(new DatabaseSync(':memory:').prepare('SELECT 1').iterate(), on(new EventTarget(), 'a'))
   for (const result of lazy) await assert.rejects(run(result), /TypeError.*after the release/)
   for (const result of [
     [done, failed],
@@ -231,6 +233,8 @@ test('work that is returned unfinished is refused', async (locks) => {
     [1, null, {}],
     { pending },
     [1].values(),
+    new Map().keys(),
+    { next() {} },
     process.stdout,
   ])
     assert.equal(await run(result), result)
