@@ -1,7 +1,7 @@
 // It needs the table exports (id text PRIMARY KEY, balance integer).
 import { randomUUID } from 'node:crypto'
 import { type Job, type Queue, UnrecoverableError } from 'bullmq'
-import { fenced, locks, parseId } from './accounts.js'
+import { locks, parseId, pool } from './accounts.js'
 
 async function markQueued(id: number) {
   const guard = await locks.lock(`queued/exports/${id}`, { ttl: '10m', label: 'queue marker' }).tryAcquire()
@@ -31,12 +31,10 @@ export async function requestExport(queue: Queue, account: unknown) {
 export async function handleExport(job: Job) {
   const { id, marker } = job.data
   try {
-    await locks.lock(`exports/${id}`).run(async (guard) => {
+    await locks.lock(`exports/${id}`).transaction(pool, async (db) => {
       await unmark(marker)
-      await fenced(guard, async (db) => {
-        if ((await db.query('SELECT 1 FROM exports WHERE id = $1', [job.id])).rowCount) return
-        await db.query('INSERT INTO exports SELECT $1, balance FROM accounts WHERE id = $2', [job.id, id])
-      })
+      if ((await db.query('SELECT 1 FROM exports WHERE id = $1', [job.id])).rowCount) return
+      await db.query('INSERT INTO exports SELECT $1, balance FROM accounts WHERE id = $2', [job.id, id])
     })
   } catch (error) {
     const isLast = error instanceof UnrecoverableError || job.attemptsMade + 1 >= (job.opts.attempts ?? 1)

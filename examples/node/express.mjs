@@ -14,8 +14,7 @@ app.post('/accounts/:id/deposit', async (request, response, next) => {
   const id = parseId(request.params.id) // the lock and the query must get the same value
   if (id === null) return response.status(400).json({ error: 'invalid id' })
   try {
-    const balance = await locks.lock(`accounts/${id}`).run((guard) => deposit(guard, id))
-    response.json({ balance })
+    response.json({ balance: await deposit(id) })
   } catch (error) {
     if (error instanceof Busy) response.status(409).json({ error: 'busy' })
     else next(error)

@@ -11,7 +11,7 @@ class Accounts {
   @Post(':id/deposit')
   async deposit(@Param('id', ParseIntPipe) id: number) {
     try {
-      return { balance: await locks.lock(`accounts/${id}`).run((guard) => deposit(guard, id)) }
+      return { balance: await deposit(id) }
     } catch (error) {
       if (error instanceof NoAccount) throw new NotFoundException()
       throw error instanceof Busy ? new ConflictException() : error

@@ -1,10 +1,8 @@
 import type { Knex } from 'knex'
-import type { Guard } from 'leasehold'
-import { claim } from 'leasehold/fence'
+import { locks } from './accounts.js'
 
-export const deposit = (db: Knex, guard: Guard, id: number) =>
-  db.transaction(async (tx) => {
-    await claim(tx, guard)
+export const deposit = (db: Knex, id: number) =>
+  locks.lock(`accounts/${id}`).transaction(db, async (tx) => {
     const { balance } = await tx('accounts').where({ id }).first()
     await tx('accounts').where({ id }).update({ balance: balance + 1 })
   })

@@ -41,6 +41,21 @@ fn python_and_node_claim_on_postgres() {
 }
 
 #[test]
+fn node_transactions_on_postgres() {
+    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
+    run(&mut node_test("transactions", &redis, &postgres.url()));
+}
+
+#[test]
+#[ignore = "deep: needs MariaDB and MySQL"]
+fn node_transactions_on_mysql() {
+    let redis = RedisServer::start();
+    for mysql in [MariadbServer::start(), MariadbServer::mysql(&[])] {
+        run(&mut node_test("transactions", &redis, &mysql.url()));
+    }
+}
+
+#[test]
 fn python_and_node_claim_on_redis() {
     let server = RedisServer::start();
     let cluster = RedisCluster::of(3, 0);
@@ -133,11 +148,13 @@ fn python_test_runners() {
 }
 
 #[test]
-#[ignore = "deep: needs Prisma, Drizzle, Kysely and postgres.js"]
+#[ignore = "deep: needs the ORMs and query builders of the recipes"]
 fn node_orms() {
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
-    let mysql = MariadbServer::mysql(&[]);
-    run(node_test("orms", &redis, &postgres.url()).env("LEASEHOLD_TEST_MYSQL", mysql.url()));
+    let (mariadb, mysql) = (MariadbServer::start(), MariadbServer::mysql(&[]));
+    run(node_test("orms", &redis, &postgres.url())
+        .env("LEASEHOLD_TEST_MARIADB", mariadb.url())
+        .env("LEASEHOLD_TEST_MYSQL", mysql.url()));
 }
 
 #[test]

@@ -54,7 +54,7 @@ export function checkHeld(guard: unknown): void {
 export function explainIdleTimeout(error: unknown): void {
   const { message } = Object(error)
   if (typeof message !== 'string' || !message.endsWith('idle-in-transaction timeout')) return
-  const hint = 'if a claim set this timeout, raise it with claim(db, guard, { idleTimeout })'
+  const hint = 'if a claim set this timeout, raise it with the option idleTimeout'
   Reflect.set(error as Error, 'message', `${message}; ${hint}`)
 }
 

@@ -5,6 +5,12 @@ import { translated } from './errors'
 import { Guard, type Work } from './guard'
 import { recordingInterrupts } from './interrupt'
 import type * as native from './native'
+import {
+  type Database,
+  type TransactionOptions,
+  type TransactionWork,
+  transaction,
+} from './transaction'
 import type { Abortable, LockOptions } from './types'
 
 /** @internal Each client's lock options, which also apply when a test replaces its store. */
@@ -28,6 +34,22 @@ export class Lock {
    */
   run<T>(work: Work<T>, options?: Abortable, ...extra: never[]): Promise<T> {
     return this.runIfAcquired(true, work, options, extra) as Promise<T>
+  }
+
+  /**
+   * Acquires the lock, begins a transaction on `db`, claims in it, runs `work`, commits, and
+   * releases. Read what you change inside `work`. It needs the table of `createTable`.
+   *
+   * If `work` throws, or the lock is lost before the commit, it rolls back and rejects. If the
+   * commit succeeds it resolves, even if the lock was lost during the commit.
+   */
+  transaction<Db extends Database, T>(
+    db: Db,
+    work: TransactionWork<Db, T>,
+    options?: TransactionOptions<Db>,
+    ...extra: never[]
+  ): Promise<T> {
+    return transaction(this, db, work, options, extra)
   }
 
   /** Waits for the lock. Rejects with `Busy` or `Unavailable` when the option `wait` runs out. */

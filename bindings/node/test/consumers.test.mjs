@@ -127,7 +127,8 @@ test('the examples in the docs run', async () => {
   const stubs = `const charge = () => console.log('charged')\n`
   assert.match(await runModule(samples('../../README.md').join('')), /^token \d+\n$/)
   assert.equal(await runModule(stubs + samples('README.md').join('')), 'charged\n')
-  const manual = samples('../../docs/node.md')
+  // applications/transactions.test.mjs runs the sample that needs a database.
+  const manual = samples('../../docs/node.md').filter((it) => !it.includes('pool'))
   const remaining = `(await locks.list('report/')).map((it) => it.name).join()`
   const source = `${stubs}${manual.join('')} console.log(result, ${remaining})`
   assert.match(

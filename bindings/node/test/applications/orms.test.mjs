@@ -1,90 +1,28 @@
 // The ORM samples of the recipes, and the models that `leasehold fence` prints.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import * as fs from 'node:fs'
 import { createRequire } from 'node:module'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'leasehold'
 import * as fence from 'leasehold/fence'
+import mysql from 'mysql2/promise'
 import { cli, redis } from '../support.mjs'
+import { libraries, open } from './libraries.mjs'
 import { database, frameworks, project, tool, tsc } from './projects.mjs'
+import { testTransactions } from './transactions.mjs'
 
+process.env.LEASEHOLD_URL = redis // for the client of the samples
 const locks = connect(redis)
-const samples = ['prisma', 'drizzle', 'kysely', 'knex', 'postgres'].map((it) => `with-${it}.ts`)
-
-const OTHER_FORMS = `import { type Connection, claim } from 'leasehold/fence'
-  declare function send(sql: string, values: unknown[]): Promise<unknown[]>
-  declare const dialect: 'mysql' | 'sqlite'
-  declare const other: import('mysql2').Connection | import('mysql2/promise').PoolConnection | import('pg').Client
-  const named: Connection = { dialect, query: (sql, values) => send(sql, values) }
-  claim({ dialect: 'postgres', query: (sql, values) => send(sql, values) }, { a: 1 })
-  claim(other, { a: 1 })
-  // @ts-expect-error
-  claim('postgres://', { a: 1 })`
-
-/** Each returns a function that runs SQL, one that disconnects, Prisma's adapter and the others. */
-const databases = {
-  async postgres(require, url) {
-    const pool = new (require('pg').Pool)({ connectionString: url })
-    const [plain, wrapped] = [1, 2].map(() => require('postgres').default(url))
-    const { Kysely, PostgresDialect, CamelCasePlugin } = require('kysely')
-    const knex = require('knex')({ client: 'pg', connection: url })
-    return {
-      knex,
-      rows: async (sql) => (await pool.query(sql)).rows,
-      end: () => Promise.all([pool, plain, wrapped].map((it) => it.end())),
-      adapter: new (require('@prisma/adapter-pg').PrismaPg)({ connectionString: url }),
-      drizzle: require('drizzle-orm/node-postgres').drizzle(pool),
-      'drizzle on postgres.js': require('drizzle-orm/postgres-js').drizzle(wrapped),
-      kysely: new Kysely({
-        dialect: new PostgresDialect({ pool }),
-        plugins: [new CamelCasePlugin()],
-      }),
-      postgres: plain,
-    }
-  },
-  async mysql(require, url) {
-    const admin = await require('mysql2/promise').createConnection(url)
-    await admin.query('SET GLOBAL TRANSACTION ISOLATION LEVEL READ COMMITTED')
-    const pool = require('mysql2/promise').createPool(url)
-    const { Kysely, MysqlDialect } = require('kysely')
-    return {
-      knex: require('knex')({ client: 'mysql2', connection: url }),
-      rows: async (sql) => (await admin.query(sql))[0],
-      end: () => Promise.all([admin.end(), pool.end()]),
-      adapter: new (require('@prisma/adapter-mariadb').PrismaMariaDb)(url),
-      drizzle: require('drizzle-orm/mysql2').drizzle(pool),
-      kysely: new Kysely({ dialect: new MysqlDialect({ pool: pool.pool }) }),
-    }
-  },
-  async sqlite(require, url) {
-    const client = require('@libsql/client').createClient({ url })
-    const { Kysely, SqliteDialect } = require('kysely')
-    // libsql has the API of better-sqlite3, and needs no install script.
-    class Libsql extends require('knex/lib/dialects/better-sqlite3') {
-      _driver() {
-        return require('libsql')
-      }
-    }
-    const connection = { filename: url.slice('file:'.length) }
-    return {
-      knex: require('knex')({ client: Libsql, connection, useNullAsDefault: true }),
-      rows: async (sql) => (await client.execute(sql)).rows,
-      end: () => client.close(),
-      adapter: new (require('@prisma/adapter-libsql').PrismaLibSql)({ url }),
-      drizzle: require('drizzle-orm/libsql').drizzle(client),
-      kysely: new Kysely({
-        dialect: new SqliteDialect({ database: new (require('libsql'))(url) }),
-      }),
-    }
-  },
-}
+const samples = Object.keys(libraries()).map((it) => `with-${it}.ts`)
 
 async function build(cwd, dialect, provider) {
   const model = async (orm) => (await cli('fence', orm, '--database', dialect)).stdout
   const [core, int] = [dialect.replace('postgres', 'pg'), dialect === 'mysql' ? 'int' : 'integer']
   const files = {
-    'forms.ts': OTHER_FORMS,
+    'types.ts': fs.readFileSync('test/applications/types.ts'),
     'fences.ts': await model('drizzle'),
     'schema.ts': `import { ${int} as int, ${core}Table as table } from 'drizzle-orm/${core}-core'
       export const accounts = table('accounts', { id: int().notNull(), balance: int().notNull() })`,
@@ -107,51 +45,62 @@ async function build(cwd, dialect, provider) {
   for (const [name, text] of Object.entries(files)) fs.writeFileSync(`${cwd}/${name}`, text)
   await tool(cwd, '.bin/prisma', ['generate'])
   // The Drizzle sample names the types for PostgreSQL.
-  const check = dialect === 'postgres' ? 'forms.ts fences.ts' : '--noCheck'
+  const check = dialect === 'postgres' ? 'types.ts fences.ts' : '--noCheck'
   await tsc(cwd, `--module nodenext ${check} ${samples.join(' ')}`)
 }
 
-for (const [dialect, open] of Object.entries(databases)) {
-  test(dialect, async (t) => {
+const servers = {
+  PostgreSQL: database,
+  MariaDB: process.env.LEASEHOLD_TEST_MARIADB,
+  MySQL: process.env.LEASEHOLD_TEST_MYSQL,
+  SQLite: null,
+}
+
+for (const [server, address] of Object.entries(servers)) {
+  test(server, async (t) => {
     const cwd = await project(t, samples)
+    const url = server === 'SQLite' ? `file:${cwd}/db` : address
+    const dialect = url.split(':')[0].replace('file', 'sqlite')
     const provider = dialect.replace('postgres', 'postgresql')
-    const url = {
-      postgres: database,
-      mysql: process.env.LEASEHOLD_TEST_MYSQL,
-      sqlite: `file:${cwd}/db`,
-    }[dialect]
     await build(cwd, dialect, provider)
     const require = createRequire(`${cwd}/`)
-    const { claim, createTable, Stale } = require('leasehold/fence')
-    const { rows, end, adapter, ...others } = await open(require, url)
-    const prisma = new (require('./generated/client.js').PrismaClient)({ adapter })
-    t.after(() => Promise.all([end(), prisma.$disconnect(), others.knex.destroy()]))
-    await rows('CREATE TABLE accounts (id integer NOT NULL, balance integer NOT NULL)')
-    await rows('INSERT INTO accounts VALUES (7, 0)')
 
-    for (const [name, db] of Object.entries({
-      prisma,
-      'prisma extended': prisma.$extends({}),
-      ...others,
-    })) {
-      await t.test(`${name} keeps 40 of 40 deposits and rejects a stale holder`, async () => {
-        const deposit = (guard) => require(`./with-${name.split(' ')[0]}.js`).deposit(db, guard, 7)
-        const lock = locks.lock('accounts/7')
-        const former = await lock.run((guard) => guard)
-        await rows('UPDATE accounts SET balance = 0')
-        await rows('DROP TABLE IF EXISTS fences')
-        await assert.rejects(deposit(former), { name: 'Invalid', hint: /CREATE TABLE/ })
-        await createTable(db)
-        await assert.rejects(claim(db, former), /not a pool: pass the tx of/)
-        await Promise.all(Array.from({ length: 40 }, () => lock.run(deposit)))
-        await assert.rejects(deposit(former), Stale)
-        assert.equal((await rows('SELECT balance FROM accounts'))[0].balance, 40)
-        await deposit({ 'accounts/7': 2 ** 53 - 1 })
-        assert.equal((await prisma.fence.findFirst()).fence, 2n ** 53n - 1n)
+    /** Connects every library. A `level` applies on MySQL, whose default is REPEATABLE READ. */
+    const start = async (t, level) => {
+      if (dialect === 'mysql') {
+        await using admin = await mysql.createConnection(url)
+        await admin.query(`SET GLOBAL TRANSACTION ISOLATION LEVEL ${level}`)
+      }
+      const { rows, ...clients } = await open(t, require, dialect, url)
+      for (const table of ['accounts', 'fences']) await rows(`DROP TABLE IF EXISTS ${table}`)
+      await rows('CREATE TABLE accounts (id integer NOT NULL, balance integer NOT NULL)')
+      await rows('INSERT INTO accounts VALUES (7, 0)')
+      const each = Object.entries(clients).map(([name, db]) => {
+        const [library] = name.split(' ')
+        const { deposit } = require(`./with-${library}.js`)
+        return { name, db, dialect, rows, deposit, ...libraries(require, dialect)[library] }
       })
+      return { rows, clients, each }
     }
 
-    await t.test('drizzle-kit keeps the table only with its model', async () => {
+    await t.test('lock.transaction', async (t) => {
+      const { rows, clients, each } = await start(t, 'REPEATABLE READ')
+      for (const library of each) await t.test(library.name, (t) => testRecipe(t, library))
+      await testMikroOrm(t, clients['mikro-orm'], require('./with-mikro-orm.js').Account, rows)
+      if (dialect === 'postgres') await testPrismaTimeout(t, clients.prisma)
+    })
+
+    await t.test('claim', async (t) => {
+      const { clients, each } = await start(t, 'READ COMMITTED')
+      for (const library of each) {
+        await t.test(`${library.name} keeps 40 of 40 deposits and rejects a stale holder`, () =>
+          checkClaims(library, clients.prisma),
+        )
+      }
+    })
+
+    const skip = server === 'MariaDB' && 'drizzle-kit misreads every table of MariaDB'
+    await t.test('drizzle-kit keeps the table only with its model', { skip }, async () => {
       const push = async (schema) => {
         const config = { dialect: provider, schema, dbCredentials: { url } }
         fs.writeFileSync(`${cwd}/drizzle.config.json`, JSON.stringify(config))
@@ -161,6 +110,90 @@ for (const [dialect, open] of Object.entries(databases)) {
       assert.match(await push(['schema.ts']), /DROP TABLE .fences/)
     })
   })
+}
+
+const balanceIn = async (rows) => (await rows('SELECT balance FROM accounts'))[0].balance
+
+async function testRecipe(t, library) {
+  const { db, dialect, rows, query, deposit, serializable } = library
+  await fence.createTable(db)
+  await t.test('the recipe stores 100 of 100 deposits', async () => {
+    await rows('UPDATE accounts SET balance = 0')
+    const customer = async () => {
+      for (let round = 0; round < 25; round++) await deposit(db, 7)
+    }
+    await Promise.all([1, 2, 3, 4].map(customer))
+    assert.equal(await balanceIn(rows), 100)
+  })
+
+  await testTransactions(t, library)
+
+  if (dialect !== 'postgres' || !serializable) return
+  await t.test('the library gets its options', async () => {
+    const level = (tx) => query(tx, "SELECT current_setting('transaction_isolation') AS level")
+    const [row] = await locks.lock('a').transaction(db, level, { transactionOptions: serializable })
+    assert.equal(row.level, 'serializable')
+  })
+}
+
+async function testMikroOrm(t, global, Account, rows) {
+  await t.test('MikroORM does not answer a read with an entity from before the lock', async () => {
+    const em = global.fork()
+    const earlier = await em.findOneOrFail(Account, 7)
+    await rows('UPDATE accounts SET balance = 500')
+    await locks.lock('accounts/7').transaction(em, async (tx) => {
+      ;(await tx.findOneOrFail(Account, 7)).balance += 1
+    })
+    assert.deepEqual([await balanceIn(rows), earlier.balance], [501, 501])
+  })
+
+  await t.test('MikroORM flushes before the lock is checked', async () => {
+    await using memory = connect('memory:')
+    const call = memory.lock('a').transaction(global, async (tx, _, signal) => {
+      const afterFlush = () =>
+        signal.aborted || Promise.all([once(signal, 'abort'), memory.simulateLoss('a')])
+      tx.getEventManager().registerSubscriber({ afterFlush })
+      ;(await tx.findOneOrFail(Account, 7)).balance = 0
+    })
+    await assert.rejects(call, { name: 'Lost' })
+    assert.equal(await balanceIn(rows), 501)
+  })
+}
+
+function testPrismaTimeout(t, prisma) {
+  return t.test("Prisma's timeout limits the work, and not the wait for the lock", async () => {
+    const lock = locks.lock('a')
+    const options = { transactionOptions: { timeout: 2000 } }
+    const holder = await lock.acquire()
+    const waiting = lock.transaction(prisma, (tx) => tx.account.count(), options)
+    await sleep(2100)
+    await holder.release()
+    assert.equal(await waiting, 1)
+    const slow = lock.transaction(prisma, () => sleep(2100), options)
+    await assert.rejects(slow, { code: 'P2028' })
+    await (await lock.tryAcquire()).release()
+  })
+}
+
+async function checkClaims({ db, rows, query, begin }, prisma) {
+  const deposit = (guard) =>
+    begin(db, async (tx) => {
+      await fence.claim(tx, guard)
+      const [{ balance }] = await query(tx, 'SELECT balance FROM accounts')
+      await query(tx, `UPDATE accounts SET balance = ${balance + 1}`)
+    })
+  const lock = locks.lock('accounts/7')
+  const former = await lock.run((guard) => guard)
+  await rows('UPDATE accounts SET balance = 0')
+  await rows('DROP TABLE IF EXISTS fences')
+  await assert.rejects(deposit(former), { name: 'Invalid', hint: /CREATE TABLE/ })
+  await fence.createTable(db)
+  await assert.rejects(fence.claim(db, former), /not a pool: pass the tx of/)
+  await Promise.all(Array.from({ length: 40 }, () => lock.run(deposit)))
+  await assert.rejects(deposit(former), fence.Stale)
+  assert.equal(await balanceIn(rows), 40)
+  await deposit({ 'accounts/7': 2 ** 53 - 1 })
+  assert.equal((await prisma.fence.findFirst()).fence, 2n ** 53n - 1n)
 }
 
 test('Sequelize creates the table and claims through a callback', async (t) => {

@@ -127,7 +127,8 @@ test('the samples of the guide pass a strict type check', async (t) => {
   const cwd = await project(t, [], { type: 'module' })
   const blocks = fs.readFileSync('../../docs/node.md', 'utf8').match(/(?<=```js\n).*?(?=```)/gs)
   const charge = 'declare function charge(token: number, signal: AbortSignal): Promise<void>'
-  fs.writeFileSync(`${cwd}/guide.ts`, `${blocks.join('')}${charge}`)
+  const pool = "declare const pool: import('pg').Pool"
+  fs.writeFileSync(`${cwd}/guide.ts`, `${blocks.join('')}${charge}\n${pool}`)
   await tsc(cwd, '--noEmit --module nodenext --types node guide.ts')
 })
 
@@ -221,7 +222,7 @@ test('BullMQ', async (t) => {
   await until(async () => (await queue.getCompletedCount()) === 40)
   assert.equal(await balance(), 40)
 
-  // A deposit that commits although its lock was lost is not repeated.
+  // A deposit whose lock is lost is stored once, whether it notices before or after its commit.
   await interruptWrite(add, async () => {
     const { holders } = await locks.inspect('accounts/7')
     assert(await locks.forceRelease('accounts/7', holders[0].owner))
