@@ -87,7 +87,7 @@ ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence
   WHERE coalesce(fences.fence, 0) <= excluded.fence
 RETURNING fence`
 
-/** @internal A test compares them with Rust's. */
+/** Not public API: a test compares them with Rust's. */
 export const statements = {
   postgres: {
     table: `\

@@ -2,6 +2,5 @@
 
 export { Stale } from './claims'
 export { claimRedis, type RedisClaim, type RedisCommand } from './fence-redis'
-/** @internal */
 export { type ClaimOptions, claim, createTable, statements } from './fence-sql'
 export type { Connection, QueryCallback } from './sessions'

@@ -46,6 +46,16 @@ test('`await using` compiles and runs as ESM and CommonJS', async () => {
   }
 })
 
+test('the declarations of the subpaths have their functions', async () => {
+  writeFileSync(
+    `${cwd}/subpaths.mts`,
+    `export { claim, claimRedis, createTable, Stale } from 'leasehold/fence'
+    export { memoryStore } from 'leasehold/testing'`,
+  )
+  const flags = ['--strict', '--skipDefaultLibCheck', '--noEmit', '--module', 'nodenext']
+  await exec(resolve('node_modules/.bin/tsc'), [...flags, 'subpaths.mts'], { cwd })
+})
+
 test('a bundle says to mark the package as external, and then works', async () => {
   for (const [format, outfile] of Object.entries({ esm: 'out.mjs', cjs: 'out.cjs' })) {
     const options = {
