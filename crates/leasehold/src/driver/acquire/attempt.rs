@@ -1,9 +1,16 @@
-//! One attempt: its admission, its request and its timeout.
+//! One attempt to acquire a lock: its admission, its request, and what its timeout means.
+//!
+//! Every attempt keeps two invariants:
+//!
+//! - The clock is read before the request is sent, and a grant's validity counts from that reading.
+//!   The store starts the lease later, so the guard ends before the lease does.
+//! - The owner's lifecycle learns of the request before it is sent. However the attempt ends, even
+//!   if its future is dropped, a grant that the store may have made is then withdrawn.
 
 use std::mem;
 
 use leasehold_core::{
-    Instant,
+    Attempt, FencingToken, Instant, Request,
     acquisition::{Next, Stop},
     lifecycle::Event,
 };
@@ -14,21 +21,56 @@ use crate::{
     driver::admission::{FEW_CALLS, Permit, Sample},
 };
 
+/// The timing of an attempt, which is fixed before its request is sent.
+#[derive(Clone, Copy, Debug)]
+struct Timing {
+    kind: AttemptKind,
+    sent: Instant,
+    /// When the driver stops waiting for the reply.
+    timeout: Instant,
+    limit: Limit,
+}
+
+/// The limit that has set an attempt's timeout. It decides whether the store is to blame for one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Limit {
+    /// The request had its full time: the call timeout, or the second that a short wait is granted
+    /// for its first answer. A timeout is a failure of the store.
+    Request,
+    /// The caller's wait ends first. The request may have been sent a moment earlier, so a timeout
+    /// proves no outage.
+    Wait,
+    /// Like `Wait`, but the attempt may complete a hand-off, and so can outlast the wait by a second.
+    HandOff,
+}
+
+/// How the wait for an attempt's reply has ended.
+#[derive(Debug)]
+enum Outcome {
+    Replied(Result<Attempt, Failure>),
+    /// The store has handed the lock to this waiter's attempt number `seq`, and pushed the news.
+    Pushed {
+        token: FencingToken,
+        seq: u32,
+    },
+    /// It has the store's explanation, if the store responds but could not finish.
+    TimedOut(Option<Failure>),
+}
+
 impl<'a> Acquiring<'a> {
-    /// Waits until the client has capacity for an attempt. A waiter's heartbeat is never held back:
-    /// it would lose its place.
+    /// Waits until the client has capacity for an attempt. If the time runs out first, the error is
+    /// the call's next step.
     pub(super) async fn admit(&mut self) -> Result<Option<Permit<'a>>, Next> {
-        let shared = &self.driver.shared;
+        // These attempts need no permit. A delayed heartbeat would cost a waiter its place, and a
+        // delayed minimum hold would leave a granted lock unused.
         if self.responses.has_queued() || self.machine.starts_min_hold() {
             return Ok(None);
         }
+        let admission = &self.driver.shared.admission;
         let until = self.deadlines.admission(self.next_attempt);
-        let permit = shared
-            .admission
-            .admit(until, self.deadlines.give_up())
-            .await;
+        let permit = admission.admit(until, self.deadlines.give_up()).await;
         permit.map(Some).map_err(|overloaded| {
-            // What the store said to an earlier attempt tells the caller more.
+            // The failure of an earlier attempt tells the caller more than "overloaded" does.
             self.responses.last_failure.get_or_insert(overloaded);
             if self.deadlines.waits() {
                 self.machine.woke(until)
@@ -38,82 +80,151 @@ impl<'a> Acquiring<'a> {
         })
     }
 
+    /// Sends one attempt, and returns the call's next step.
     pub(super) async fn call(&mut self, mut permit: Option<Permit<'_>>) -> Next {
         let shared = &self.driver.shared;
-        // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
         let mut request = self.spec.request(&self.caller.owner);
         let keeps_holds = request.min_hold.is_some() && shared.backend.capabilities().min_hold;
         self.machine.prepare(sent, &mut request, keeps_holds);
         self.caller.report(Event::Send);
-        // Unlike `kind`, this also counts a notification from a store without hand-offs.
-        let may_complete_hand_off =
-            self.responses.has_queued() && self.next_attempt == AttemptKind::Woken;
-        let kind = self.begin_attempt();
-        let (limit, give_up) = (self.deadlines.attempt(kind, sent), self.deadlines.give_up());
+        let timing = self.begin_attempt(sent);
+
+        // A hanging attempt can lose its permit, but admission must still learn how it ends.
         let is_admitted = permit.is_some();
-        // A few attempts cannot fill the window, and an early timer costs tokio a system call.
-        let mut wake = limit;
-        if shared.pending.left() > FEW_CALLS {
-            wake = limit.min(sent.after(shared.admission.threshold(self.spec.ttl)));
-        }
-        // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
-        let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
-        let answer = {
-            let mut call = shared.backend.acquire(&request);
-            loop {
-                tokio::select! { biased;
-                    answer = &mut call => break Ok(answer),
-                    (token, seq) = self.caller.wait_for(|it| it.lifecycle.inbox().grant.take()),
-                        if takes_push => {
-                        return self.machine.pushed(shared.clock.now(), token, seq);
-                    }
-                    () = shared.clock.sleep_until(wake) => {
-                        if wake == limit {
-                            break Err(shared.backend.explain_timeout(&request.name));
-                        }
-                        if is_admitted {
-                            shared.admission.excuse(&mut permit, sent);
-                        }
-                        wake = limit;
-                    }
-                }
+        let outcome = self.send(&request, &timing, &mut permit).await;
+
+        // Only a reply or a timeout measures the store's load. A push answers an earlier attempt,
+        // and in a grace period the request is refused without asking the store.
+        let reply = match outcome {
+            Outcome::Pushed { token, seq } => {
+                return self.machine.pushed(shared.clock.now(), token, seq);
             }
+            Outcome::Replied(Err(failure)) if let Some(end) = failure.grace_end() => {
+                drop(permit);
+                return self.await_grace(failure, end);
+            }
+            Outcome::Replied(reply) => Ok(reply),
+            Outcome::TimedOut(explanation) => Err(explanation),
         };
-        if let Ok(Err(failure)) = &answer
-            && let Some(end) = failure.grace_end()
-        {
-            // The store was not asked, so this says nothing about its load.
-            drop(permit);
-            return self.await_grace(failure, end);
-        }
         if is_admitted {
-            let (now, budget) = (shared.clock.now(), self.deadlines.first_timeout());
-            let sample = Sample::new(sent..limit, now, budget, self.spec.ttl);
-            let is_answered = matches!(answer, Ok(Ok(_)));
-            (self.driver).attempt_ended(permit, &request.name, &sample, is_answered);
+            let allowed = sent..timing.timeout;
+            let budget = self.deadlines.first_timeout();
+            let sample = Sample::new(allowed, shared.clock.now(), budget, self.spec.ttl);
+            let is_answered = matches!(reply, Ok(Ok(_)));
+            self.driver
+                .attempt_ended(permit, &request.name, &sample, is_answered);
         }
-        let is_first = kind == AttemptKind::First;
-        self.responses.is_join_unfinished = answer.is_err() && is_first && limit >= give_up;
-        let was_extended = may_complete_hand_off && limit == self.deadlines.hand_off(sent);
-        match answer {
-            // The store has answered that the lock is held, and the wait is over.
-            Ok(Err(it)) if was_extended && it.is_transient() && shared.clock.now() >= give_up => {
-                self.cut_off()
-            }
-            Ok(answer) => self.take_in(answer),
-            Err(reason) if limit == give_up || was_extended => {
-                self.responses.last_failure = reason.or(self.responses.last_failure.take());
-                self.cut_off()
-            }
-            Err(reason) => self.take_in(Err(
-                reason.unwrap_or_else(|| shared.no_answer("the request"))
-            )),
+        match reply {
+            Ok(reply) => self.replied(reply, &timing),
+            Err(explanation) => self.timed_out(explanation, &timing),
         }
     }
 
-    /// Makes a fresh attempt at the `end` of a grace period, if the call may last so long.
-    fn await_grace(&mut self, failure: &Failure, end: Instant) -> Next {
+    /// Fixes the timing of the attempt that is `sent` now.
+    fn begin_attempt(&mut self, sent: Instant) -> Timing {
+        let backend = &self.driver.shared.backend;
+        let planned = mem::replace(&mut self.next_attempt, AttemptKind::Repeat);
+        let kind = match planned {
+            _ if self.machine.starts_min_hold() => AttemptKind::MinHold,
+            // Without hand-offs the store keeps nothing for this waiter, so the attempt has no
+            // reason to outlast the wait.
+            AttemptKind::Woken if !backend.capabilities().hand_off => AttemptKind::Repeat,
+            kind => kind,
+        };
+        let timeout = self.deadlines.attempt(kind, sent);
+        let is_woken_waiter = planned == AttemptKind::Woken && self.responses.has_queued();
+        let limit = if is_woken_waiter && timeout == self.deadlines.hand_off(sent) {
+            Limit::HandOff
+        } else if timeout == self.deadlines.give_up() {
+            Limit::Wait
+        } else {
+            Limit::Request
+        };
+        Timing {
+            kind,
+            sent,
+            timeout,
+            limit,
+        }
+    }
+
+    /// Sends `request`, and waits for its reply, a pushed grant or the timeout.
+    async fn send(
+        &self,
+        request: &Request,
+        timing: &Timing,
+        permit: &mut Option<Permit<'_>>,
+    ) -> Outcome {
+        let shared = &self.driver.shared;
+        // Attempts that hang on one dead shard could fill the admission window, and so block the
+        // healthy shards. We therefore wake up early, to take the permit of such an attempt. A few
+        // calls cannot fill the window, so they skip that timer, which costs tokio a system call.
+        let mut wake = timing.timeout;
+        if shared.pending.left() > FEW_CALLS {
+            let threshold = shared.admission.threshold(self.spec.ttl);
+            wake = wake.min(timing.sent.after(threshold));
+        }
+        // A push saves a waiter the rest of the round trip. On a slow store, though, the pushed
+        // hand-off may have expired by now, whereas the reply brings a grant with a full TTL.
+        let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
+        let mut call = shared.backend.acquire(request);
+        loop {
+            tokio::select! { biased;
+                reply = &mut call => return Outcome::Replied(reply),
+                (token, seq) = self.caller.wait_for(|state| state.lifecycle.inbox().grant.take()),
+                    if takes_push => return Outcome::Pushed { token, seq },
+                () = shared.clock.sleep_until(wake) => {
+                    if wake == timing.timeout {
+                        return Outcome::TimedOut(shared.backend.explain_timeout(&request.name));
+                    }
+                    if permit.is_some() {
+                        shared.admission.excuse(permit, timing.sent);
+                    }
+                    wake = timing.timeout;
+                }
+            }
+        }
+    }
+
+    fn replied(&mut self, reply: Result<Attempt, Failure>, timing: &Timing) -> Next {
+        self.responses.is_join_unfinished = false;
+        // The store has told this waiter that the lock is held, and the wait is over. If the extra
+        // time for the hand-off ends in a transient failure, that earlier answer stands. Otherwise
+        // a caller that has merely waited in vain would be told of an outage.
+        if timing.limit == Limit::HandOff
+            && reply.as_ref().is_err_and(Failure::is_transient)
+            && self.driver.shared.clock.now() >= self.deadlines.give_up()
+        {
+            return self.cut_off();
+        }
+        self.take_in(reply)
+    }
+
+    fn timed_out(&mut self, explanation: Option<Failure>, timing: &Timing) -> Next {
+        // A first attempt can take several round trips to join the queue. If it has used up the
+        // wait, the holder that it has read on the way still makes the error `Busy`.
+        self.responses.is_join_unfinished =
+            timing.kind == AttemptKind::First && timing.timeout >= self.deadlines.give_up();
+        match timing.limit {
+            Limit::Request => {
+                let shared = &self.driver.shared;
+                let failure = explanation.unwrap_or_else(|| shared.no_answer("the request"));
+                self.take_in(Err(failure))
+            }
+            // The withdrawal that follows shows whether the lock was busy or the store is silent.
+            Limit::Wait | Limit::HandOff => {
+                self.responses.last_failure = explanation.or(self.responses.last_failure.take());
+                self.cut_off()
+            }
+        }
+    }
+
+    /// Starts afresh at the `end` of a grace period, in which the store grants nothing.
+    ///
+    /// The call's wait stands still meanwhile, even if it is zero. Otherwise a failover would fail
+    /// every short call for a free lock. That allowance is bounded, and beyond it `failure` counts.
+    fn await_grace(&mut self, failure: Failure, end: Instant) -> Next {
         self.driver.shared.note_grace(end);
         let now = self.driver.shared.clock.now();
         let give_up = match self.deadlines.waits() {
@@ -121,23 +232,14 @@ impl<'a> Acquiring<'a> {
             false => now,
         };
         let Some(extension) = self.grace.extend(now, end, give_up) else {
-            return self.take_in(Err(failure.clone()));
+            return self.take_in(Err(failure));
         };
-        self.telemetry.failed(failure);
+        self.telemetry.failed(&failure);
+        // The request has left nothing in the store, so it needs no withdrawal.
         self.caller.report(Event::Rejected);
         self.deadlines.extend(extension);
         self.machine.extend(extension);
         self.next_attempt = AttemptKind::First;
         Next::Sleep(end)
-    }
-
-    /// Returns the kind of the attempt that is sent now.
-    fn begin_attempt(&mut self) -> AttemptKind {
-        let backend = &self.driver.shared.backend;
-        match mem::replace(&mut self.next_attempt, AttemptKind::Repeat) {
-            _ if self.machine.starts_min_hold() => AttemptKind::MinHold,
-            AttemptKind::Woken if !backend.capabilities().hand_off => AttemptKind::Repeat,
-            kind => kind,
-        }
     }
 }
