@@ -1,5 +1,12 @@
-//! The command as the wrapper has it: by way of the guard process, and as its own child once that
-//! is gone.
+//! The wrapper's handle on the user's command.
+//!
+//! The invariant is that some process always supervises the command, from its start until its last
+//! descendant has ended. Otherwise the command could outlive its lock.
+//!
+//! Normally that is the guard process, the command's parent. The wrapper sends it orders over a
+//! socket, and reads its reports. If the guard process dies, the wrapper inherits the command and
+//! supervises it directly. So the wrapper tracks the process tree all along, and remembers each
+//! signal until the guard process has confirmed it.
 
 use std::{
     collections::VecDeque,
@@ -44,34 +51,34 @@ use crate::{
 };
 
 /// How long the guard process may take to confirm the start. Until then, only it watches the lease.
-const LIMIT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A command under way.
+/// A command that has been started.
 #[derive(Debug)]
 pub(crate) struct Command {
-    /// `None` until the guard process has reported it.
+    /// The command's own process, or `None` until the guard process has reported it.
     leader: Option<Pid>,
     config: GuardConfig,
-    /// `None` once it is gone: then this process watches the command and its descendants.
+    /// `None` once the guard process is dead, and this process supervises the command.
     guard: Option<Guard>,
     tree: ProcessTree,
-    deaths: unix::Signal,
+    sigchld: unix::Signal,
     exit: Option<Exit>,
     is_gone: bool,
 }
 
-/// The guard process.
+/// The connection to the guard process.
 #[derive(Debug)]
 struct Guard {
     pid: Pid,
     orders: OwnedWriteHalf,
     reports: Lines<BufReader<OwnedReadHalf>>,
-    /// The plan it knows.
-    told: Option<Plan>,
-    /// The signals that it was to send and has not confirmed, with the time they were told.
+    /// The last plan that was sent to it.
+    sent_plan: Option<Plan>,
+    /// The signals that it has not confirmed sending, each with the time of its order.
     unconfirmed: VecDeque<(Instant, Signal)>,
-    /// It was reaped.
-    is_dead: bool,
+    /// Its process ID may then belong to another process.
+    is_reaped: bool,
 }
 
 /// What happened to a command.
@@ -81,22 +88,22 @@ pub(crate) enum CommandEvent {
     Stopped(Signal),
     /// It ended a while ago, and these of its descendants are still there.
     Left(Vec<Pid>),
-    /// Some of it cannot be signalled.
+    /// One of its processes cannot be signalled.
     OutOfReach(io::Error),
     /// The guard process terminates it, because this process did not renew in time.
     Terminating,
     /// The guard process was killed.
     Unguarded,
-    /// Something that can be asked for.
+    /// Anything else. [`Command::exit`] or [`Command::is_gone`] may have changed.
     Other,
 }
 
-/// A guard process that waits for its command. It starts while the store is connected to and the
-/// lock waited for, which costs nobody time then.
+/// A guard process that waits for the order to start its command. It is spawned before the lock is
+/// acquired, so that its start-up adds nothing to the time for which the lock is held.
 #[derive(Debug)]
 pub(crate) struct Ready {
     pid: Pid,
-    way: StdUnixStream,
+    socket: StdUnixStream,
     tree: Box<ProcessTree>,
     pub(super) terminal: Option<File>,
 }
@@ -111,18 +118,19 @@ impl Ready {
         executable::check(command)?;
         let spawn = || {
             let tree = Box::new(ProcessTree::found(Pid::this())?);
-            let (way, theirs) = StdUnixStream::pair()?;
+            let (socket, theirs) = StdUnixStream::pair()?;
             let terminal = terminal::open();
             let mut guard = process::Command::new(os::program()?);
             if terminal.is_none() {
-                // A KILL for the caller's group must not end both.
+                // If a KILL for the caller's process group ended both the wrapper and the guard
+                // process, nobody would be left to end the command.
                 guard.process_group(0);
             }
             guard.arg0("leasehold").arg(guard::ARGUMENT).args(command);
             let pid = reaper::spawn(guard.stdin(OwnedFd::from(theirs)))?;
             Ok(Self {
                 pid,
-                way,
+                socket,
                 tree,
                 terminal,
             })
@@ -133,13 +141,14 @@ impl Ready {
         })
     }
 
-    /// Lets `command` begin, with these variables in its `environment`, unless `plan` is due by the
-    /// time its process is there. The guard process keeps `session` open as long as anything of
-    /// the command is alive.
+    /// Starts `command`, with these variables in its `environment`, unless `plan` is already due when
+    /// its process has been forked. The guard process keeps `session` open while the command or a
+    /// descendant is alive, so that the file store keeps the lock even if the wrapper is killed.
     ///
     /// # Errors
     ///
-    /// It certainly was not started, so another host may run it.
+    /// An error means that the command has certainly not started, so another host may run it. If that
+    /// is in doubt, this succeeds, because an error could make a job run twice.
     pub(crate) async fn begin(
         mut self,
         command: &[OsString],
@@ -148,45 +157,48 @@ impl Ready {
         plan: Plan,
         session: Option<OwnedFd>,
     ) -> Result<Command, Problem> {
-        if handover::send(&self.way, session.as_ref()).is_err() {
-            // It was killed while the lock was waited for.
+        if handover::send(&self.socket, session.as_ref()).is_err() {
+            // The guard process was killed while we waited for the lock.
             self = Self::start(command)?;
-            handover::send(&self.way, session.as_ref()).map_err(|error| cannot_start(&error))?;
+            handover::send(&self.socket, session.as_ref()).map_err(|error| cannot_start(&error))?;
         }
         let set = |(name, value): (&str, String)| Order::Set(name.into(), value);
         let orders = [Order::GuardConfig(config), Order::Plan(plan)].into_iter();
         let orders = orders.chain(environment.into_iter().map(set));
         let orders: String = orders
             .chain([Order::Begin])
-            .map(|it| it.to_line())
+            .map(|order| order.to_line())
             .collect();
-        let socket = self.way.try_clone().map_err(|error| cannot_start(&error))?;
-        let listen = async {
-            let deaths = unix::signal(unix::SignalKind::child())?;
-            self.way.set_nonblocking(true)?;
-            let (reports, mut sender) = UnixStream::from_std(self.way)?.into_split();
+        let socket = self
+            .socket
+            .try_clone()
+            .map_err(|error| cannot_start(&error))?;
+        let send_orders = async {
+            let sigchld = unix::signal(unix::SignalKind::child())?;
+            self.socket.set_nonblocking(true)?;
+            let (reports, mut sender) = UnixStream::from_std(self.socket)?.into_split();
             // No error may follow, because the command can start from here on.
             sender.write_all(orders.as_bytes()).await?;
             let guard = Guard {
                 pid: self.pid,
                 orders: sender,
                 reports: BufReader::new(reports).lines(),
-                told: Some(plan),
+                sent_plan: Some(plan),
                 unconfirmed: VecDeque::new(),
-                is_dead: false,
+                is_reaped: false,
             };
             io::Result::Ok(Command {
                 leader: None,
                 config,
                 guard: Some(guard),
                 tree: *self.tree,
-                deaths,
+                sigchld,
                 exit: None,
                 is_gone: false,
             })
         };
-        let mut started = listen.await.map_err(|error| cannot_start(&error))?;
-        match timeout(LIMIT, started.first_report()).await {
+        let mut started = send_orders.await.map_err(|error| cannot_start(&error))?;
+        match timeout(START_TIMEOUT, started.first_report()).await {
             Ok(Some(Report::Began(leader))) => {
                 started.follow(leader);
                 Ok(started)
@@ -195,14 +207,16 @@ impl Ready {
                 let error = io::Error::from_raw_os_error(errno);
                 Err(not_run(command, &error))
             }
+            // The guard process has found the plan due, and has not started the command.
             Ok(Some(_)) => Err(Problem::with_exit(
                 Exit::LOST,
                 "the lock was lost before the command was started",
             )),
             Ok(None) | Err(_) => {
-                // The command may have begun, so it is supervised like any whose guard was killed.
+                // The guard process is dead or stalled, and the command may be running. We kill the
+                // guard process, so that `next_event` takes over.
                 let _ = kill(self.pid, Signal::SIGKILL);
-                // A child that hangs before `exec` would keep the socket open.
+                // A child that hangs before `exec` would keep the socket open, and so hide that death.
                 let _ = socket.shutdown(Shutdown::Read);
                 Ok(started)
             }
@@ -218,7 +232,7 @@ fn cannot_start(error: &io::Error) -> Problem {
 impl Command {
     async fn first_report(&mut self) -> Option<Report> {
         loop {
-            match self.guard.as_mut()?.next().await? {
+            match self.guard.as_mut()?.next_report().await? {
                 Report::Forked(leader) => self.follow(leader),
                 report => return Some(report),
             }
@@ -230,35 +244,35 @@ impl Command {
         self.tree.follow(leader, self.config.daemons_stay);
     }
 
-    /// Its process id, unless the guard process was killed before it could report that.
+    /// The command's process ID, unless the guard process was killed before it could report that.
     pub(crate) const fn leader(&self) -> Option<Pid> {
         self.leader
     }
 
-    /// How it ended, once it has. What it started may be alive.
+    /// How the command has ended, if it has. Its descendants may still be alive.
     pub(crate) const fn exit(&self) -> Option<Exit> {
         self.exit
     }
 
-    /// Whether nothing of it is left.
+    /// Whether no process is left that must end before the lock is released.
     pub(crate) const fn is_gone(&self) -> bool {
         self.is_gone
     }
 
-    /// Waits until something happens to it.
+    /// Waits for the next report of the guard process, or for a change in a child process.
     ///
     /// # Cancel safety
     ///
-    /// Safe: nothing is lost.
+    /// It is cancel safe.
     pub(crate) async fn next_event(&mut self) -> CommandEvent {
         let Some(guard) = &mut self.guard else {
-            self.deaths.recv().await;
-            return self.look();
+            self.sigchld.recv().await;
+            return self.reap();
         };
         let report = tokio::select! {
             biased;
-            report = guard.next() => report,
-            _ = self.deaths.recv() => return self.look(),
+            report = guard.next_report() => report,
+            _ = self.sigchld.recv() => return self.reap(),
         };
         match report {
             Some(Report::Stopped(signal)) => stopped(signal),
@@ -291,17 +305,18 @@ impl Command {
         }
     }
 
-    /// Sends `signal` to it: see [`ProcessTree::signal`].
+    /// Sends `signal` to the command, as [`ProcessTree::signal`] does.
     ///
     /// # Errors
     ///
-    /// A part of it may not be signalled. The guard process reports that later.
+    /// One of its processes cannot be signalled. A guard process reports that later, as an event.
     pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<()> {
         match &mut self.guard {
             Some(guard) => {
-                // In case this process has to take over.
+                // If the guard process dies before it confirms, `take_over` sends the signal.
+                // That also covers an order that could not be sent: see `end_silent_guard`.
                 self.tree.expect_signal(signal);
-                guard.say(&Order::Signal(signal as i32));
+                guard.send(&Order::Signal(signal as i32));
                 guard.unconfirmed.push_back((CLOCK.now(), signal));
                 Ok(())
             }
@@ -309,38 +324,45 @@ impl Command {
         }
     }
 
-    /// Says when it is to end if this process does not act.
-    pub(crate) fn plan(&mut self, plan: Plan) {
+    /// Tells the guard process when to end the command, in case this process is stopped or killed.
+    ///
+    /// An order that cannot be sent is repeated by the next call. Until then the guard process
+    /// follows the previous plan.
+    pub(crate) fn set_plan(&mut self, plan: Plan) {
         self.tree.expect_kill(plan.kill);
         if let Some(guard) = &mut self.guard
-            && guard.told != Some(plan)
-            && guard.say(&Order::Plan(plan))
+            && guard.sent_plan != Some(plan)
+            && guard.send(&Order::Plan(plan))
         {
-            guard.told = Some(plan);
+            guard.sent_plan = Some(plan);
         }
     }
 
-    /// Without a guard process: repeats to whoever has come up since what was said last, and sees
-    /// whether anybody is left.
-    pub(crate) fn urge(&mut self) {
+    /// Checks the process tree, because no signal announces a new descendant. Call it at least every
+    /// [`poll_interval`](Self::poll_interval).
+    pub(crate) fn poll(&mut self) {
         if self.guard.is_none() && !self.is_gone {
-            let _ = self.tree.urge();
+            // A process that was forked after the last TERM or KILL would otherwise escape it.
+            let _ = self.tree.repeat_signal();
+            // A detached run has released its lock, so its descendants need not end with it.
             let may_stay = self.config.is_detached && !self.tree.is_terminating();
             self.is_gone = may_stay && self.exit.is_some() || self.tree.is_gone();
             if self.is_gone {
                 // Both calls reap children, so the command's status may still be unread.
-                self.look();
+                self.reap();
             }
         } else if self.exit.is_some() {
-            // Forgets the command's ids before they are reused, in case the guard process is killed.
-            self.look();
+            // The system can reuse the IDs of a command that has ended. The tree must forget them
+            // first, or a takeover would signal an unrelated process.
+            self.reap();
         }
     }
 
-    /// Ends a guard process that was told to signal and has not done so for `limit`.
+    /// Kills a guard process that has not confirmed a signal within `limit`, so that this process
+    /// takes over. A stopped guard process would let the command run beyond its lock.
     pub(crate) fn end_silent_guard(&self, limit: Duration) {
-        // While it is not reaped, the number is its own.
-        if let Some(guard) = self.guard.as_ref().filter(|guard| !guard.is_dead)
+        // Until it is reaped, no other process can have its ID.
+        if let Some(guard) = self.guard.as_ref().filter(|guard| !guard.is_reaped)
             && let Some((since, _)) = guard.unconfirmed.front()
             && CLOCK.now() - *since >= limit
         {
@@ -348,26 +370,26 @@ impl Command {
         }
     }
 
-    /// How long to wait at most before the next [`Command::urge`].
-    pub(crate) fn pause(&self) -> Option<Duration> {
+    /// The longest wait before the next [`poll`](Self::poll), or `None` if events suffice.
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
         match &self.guard {
-            Some(guard) => {
-                let is_silent = !guard.unconfirmed.is_empty();
-                let after_exit = self.exit.and_then(|_| self.tree.pause());
-                is_silent.then_some(Duration::from_millis(5)).or(after_exit)
-            }
-            None => self.tree.pause(),
+            // No event reports that the guard process stays silent.
+            Some(guard) if !guard.unconfirmed.is_empty() => Some(Duration::from_millis(5)),
+            Some(_) if self.exit.is_none() => None,
+            _ => self.tree.poll_interval(),
         }
     }
 
-    /// The guard process has hung up without having said that all is over. What it watched over
-    /// belongs to this process as soon as `wait` tells of its death.
+    /// Supervises the command in place of a guard process that has closed its socket too early.
     async fn take_over(&mut self) -> CommandEvent {
-        self.look();
-        if self.guard.as_ref().is_some_and(|guard| !guard.is_dead) {
-            self.deaths.recv().await;
+        self.reap();
+        // The socket closes before the guard's children pass to this process. Until the guard is
+        // reaped, the tree could look empty although the command is running.
+        if self.guard.as_ref().is_some_and(|guard| !guard.is_reaped) {
+            self.sigchld.recv().await;
             return CommandEvent::Other;
         }
+        // The guard process may have died before it sent these.
         let unconfirmed = self.guard.take().map(|guard| guard.unconfirmed);
         for (_, signal) in unconfirmed.into_iter().flatten() {
             let _ = self.tree.signal(signal);
@@ -375,14 +397,15 @@ impl Command {
         CommandEvent::Unguarded
     }
 
-    /// Sees what happened to children: the guard process, the command once it belongs to this
-    /// process, and orphans, of which process 1 gets those of others too.
-    fn look(&mut self) -> CommandEvent {
+    /// Collects the statuses of this process's children. Only two matter: the guard process, and the
+    /// command after a takeover. The others are orphans, which would otherwise stay as zombies.
+    fn reap(&mut self) -> CommandEvent {
         let mut event = CommandEvent::Other;
         for (pid, status) in self.tree.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
-                guard.is_dead |= Exit::of(status).is_some();
+                guard.is_reaped |= Exit::of(status).is_some();
             } else if Some(pid) == self.leader && self.exit.is_none() {
+                // Only the first exit counts, because a later one is that of a reused ID.
                 match status.stopping_signal() {
                     Some(signal) => event = stopped(signal),
                     None => self.exit = Exit::of(status),
@@ -394,8 +417,8 @@ impl Command {
 }
 
 impl Guard {
-    /// What it says next; `None` when it has hung up.
-    async fn next(&mut self) -> Option<Report> {
+    /// Returns `None` once the guard process has closed its socket.
+    async fn next_report(&mut self) -> Option<Report> {
         loop {
             let line = self.reports.next_line().await.ok()??;
             if let Some(report) = Report::parse(&line) {
@@ -404,9 +427,11 @@ impl Guard {
         }
     }
 
-    /// Whether `order` was sent. So short a line is sent whole or not at all: not at all if the
-    /// guard process is stopped and the way to it full.
-    fn say(&self, order: &Order) -> bool {
+    /// Returns whether `order` was sent.
+    ///
+    /// It never blocks, because a stopped guard process would then stop the wrapper too, once the
+    /// socket's buffer is full. A line this short is sent whole or not at all.
+    fn send(&self, order: &Order) -> bool {
         self.orders.try_write(order.to_line().as_bytes()).is_ok()
     }
 }

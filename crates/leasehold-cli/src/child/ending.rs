@@ -55,8 +55,8 @@ impl Supervisor<'_> {
         if now >= plan.kill {
             self.kill("the command did not exit in time: killing it");
         }
-        self.command.plan(plan);
-        self.command.urge();
+        self.command.set_plan(plan);
+        self.command.poll();
         // A guard process that is stopped signals nobody. When it is to kill, half of the margin is
         // left to do without it.
         self.command.end_silent_guard(match self.killed {

@@ -298,7 +298,7 @@ impl Guard {
             self.say("the wrapper is unresponsive, terminating the command");
             self.signal(Signal::SIGTERM);
         } else {
-            let _ = self.tree.urge();
+            let _ = self.tree.repeat_signal();
         }
         if !self.named && self.ended.is_some_and(|ended| now - ended >= PATIENCE) {
             self.named = true;
@@ -315,7 +315,7 @@ impl Guard {
         let naming = self.ended.filter(|_| !self.named);
         let naming = naming.map_or(Instant::MAX, |ended| ended.after(PATIENCE));
         let planned = self.plan.term.min(self.plan.kill).min(naming);
-        match self.tree.pause() {
+        match self.tree.poll_interval() {
             Some(pause) => planned.min(now.after(pause)),
             None => planned,
         }

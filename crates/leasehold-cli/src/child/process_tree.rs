@@ -116,15 +116,15 @@ impl ProcessTree {
                 return self.descendants.signal(signal, group, &mut HashSet::new());
             }
         }
-        self.urge()
+        self.repeat_signal()
     }
 
-    /// Tells those that have come up since what the others know already.
+    /// Sends the last TERM or KILL to the descendants that have appeared since.
     ///
     /// # Errors
     ///
     /// As [`ProcessTree::signal`].
-    pub(crate) fn urge(&mut self) -> io::Result<()> {
+    pub(crate) fn repeat_signal(&mut self) -> io::Result<()> {
         let Self { descendants, phase } = self;
         match phase {
             KillPhase::No => {
@@ -136,9 +136,9 @@ impl ProcessTree {
         }
     }
 
-    /// How long to wait at most before the next [`ProcessTree::urge`] and [`ProcessTree::is_gone`]: nobody
-    /// tells that somebody has come up, or has made a session of its own.
-    pub(crate) fn pause(&self) -> Option<Duration> {
+    /// The longest wait before the next [`ProcessTree::repeat_signal`] and [`ProcessTree::is_gone`]. No
+    /// event reports a new descendant, or one that has moved to a session of its own.
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
         const LONGEST: Duration = Duration::from_millis(200);
         let (since, shortest) = match self.phase {
             KillPhase::No => return self.descendants.needs_polling().then_some(LONGEST),

@@ -249,7 +249,7 @@ impl Supervisor<'_> {
         // A renewal has moved the deadline on by then, or the end is near and the steps get small.
         let halfway = now.after(((due - now) / 2).max(Duration::from_millis(5)));
         let max_hold = self.max_hold().filter(|_| self.ending.is_none());
-        let pause = self.command.pause().map(|pause| now.after(pause));
+        let pause = self.command.poll_interval().map(|pause| now.after(pause));
         let soonest = [max_hold, pause].into_iter().flatten().min();
         halfway.min(soonest.unwrap_or(Instant::MAX))
     }
