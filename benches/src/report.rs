@@ -231,9 +231,7 @@ mod tests {
                 let (path, new) = page_with(name, "| new |\n").unwrap();
                 assert_eq!(path, root().join(page), "{name}");
                 let (before, after) = new.split_once("\n\n| new |\n\n").unwrap();
-                let section = old
-                    .strip_prefix(before)
-                    .and_then(|it| it.strip_suffix(after));
+                let section = old.strip_circumfix(before, after);
                 assert!(section.is_some_and(|it| !it.contains("<!--")), "{name}");
             }
         }

@@ -97,9 +97,7 @@ fn every_case_is_registered() {
         let path = file.unwrap().path();
         let group = path.file_stem().unwrap().to_str().unwrap().to_owned();
         for line in fs::read_to_string(&path).unwrap().lines() {
-            let case = line
-                .strip_prefix("pub async fn ")
-                .and_then(|rest| rest.strip_suffix("(store: &Store) {"));
+            let case = line.strip_circumfix("pub async fn ", "(store: &Store) {");
             if let Some(case) = case {
                 written.insert((group.clone(), case.to_owned()));
             }

@@ -73,8 +73,7 @@ impl Tree {
     /// The folders of the stores that come with the library.
     pub(crate) fn backends(&self) -> Vec<&str> {
         let modules = self.ending("/mod.rs").map(|file| file.path.as_str());
-        let within =
-            modules.filter_map(|path| path.strip_prefix(BACKENDS)?.strip_suffix("/mod.rs"));
+        let within = modules.filter_map(|path| path.strip_circumfix(BACKENDS, "/mod.rs"));
         within.filter(|folder| !folder.contains('/')).collect()
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn find_ancestor(client: &Client, names: &[String]) -> Option<P
         for name in names {
             // Two containers can share a host name and a process id.
             let mut own = arguments.iter().take_while(|it| *it != "--");
-            let is_named = own.any(|it| it.strip_prefix("--also=").unwrap_or(it) == name);
+            let is_named = own.any(|it| it.trim_prefix("--also=") == name);
             if is_named
                 && let Ok(status) = client.inspect(name).await
                 && status.holders.iter().any(is_ancestor)

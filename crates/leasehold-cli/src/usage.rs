@@ -78,7 +78,7 @@ pub(crate) fn problem(error: &clap::Error, scheme: Scheme) -> Problem {
         }
     }
     let message = message.join(" ");
-    let message = message.strip_prefix("error: ").unwrap_or(&message);
+    let message = message.trim_prefix("error: ");
     let misses_command = matches!(
         error.kind(),
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument

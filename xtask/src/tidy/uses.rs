@@ -71,7 +71,7 @@ fn flatten(tree: &str) -> Vec<String> {
 fn module(path: &str) -> Vec<String> {
     let within = path.split_once("/src/").map_or("", |(_, within)| within);
     let name = within.trim_end_matches(".rs");
-    let name = name.strip_suffix("/mod").unwrap_or(name);
+    let name = name.trim_suffix("/mod");
     let parts = name
         .split('/')
         .filter(|part| !matches!(*part, "" | "lib" | "main" | "mod"));

@@ -217,7 +217,7 @@ fn read_status(reporter: &Reporter) -> Option<Exit> {
             .take(MAX_LINE as u64 + 1)
             .read_until(b'\n', &mut line);
         let is_cut = read.ok().filter(|&it| it > 0)? > MAX_LINE && !line.ends_with(b"\n");
-        let line = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(&line));
+        let line = String::from_utf8_lossy(line.trim_suffix(b"\n"));
         if !is_cut && let Ok(status) = line.trim().parse() {
             return Some(Exit::Code(status));
         }

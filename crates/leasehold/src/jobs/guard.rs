@@ -1,6 +1,6 @@
 //! The caller's handle on a run.
 
-use std::{convert::Infallible, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use leasehold_core::{JobEnding, run::Event};
 use tokio_util::sync::CancellationToken;
@@ -183,7 +183,7 @@ impl JobGuard {
     }
 
     /// Without a record, nothing else says why the caller waits.
-    async fn explain_retries(&self) -> Infallible {
+    async fn explain_retries(&self) -> ! {
         if let (Some(retries), None) = (self.state.channel.retries.get(), &self.state.recorder) {
             let (clock, limit) = (
                 &retries.clock,

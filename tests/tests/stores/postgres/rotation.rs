@@ -1,7 +1,6 @@
 //! Passwords and certificates that change while locks are held.
 
 use std::{
-    convert::Infallible,
     fs,
     sync::{Arc, Mutex},
 };
@@ -48,8 +47,7 @@ async fn a_holder_and_a_waiter_survive_a_password_rotation() {
     fs::write(&file, "old\n").unwrap();
     let secret = Arc::new(Mutex::new("old"));
     let vault = Arc::clone(&secret);
-    let callback =
-        move || std::future::ready(Ok::<_, Infallible>(vault.lock().unwrap().to_string()));
+    let callback = move || std::future::ready(Ok::<_, !>(vault.lock().unwrap().to_string()));
     let builders = [
         patient().password_file(file.path()),
         patient().password_callback(callback),

@@ -191,7 +191,7 @@ impl Crontab {
                 Kind::Invalid(mut problem) => {
                     let shown = invisible::as_shown(line.raw);
                     let content = shown.as_bytes();
-                    let content = content.strip_prefix(b"export ").unwrap_or(content);
+                    let content = content.trim_prefix(b"export ");
                     if content.trim_ascii_start().starts_with(SETTING) {
                         problem.message = format!("line {}: {problem}", line.number);
                         return Err(problem);

@@ -4,7 +4,6 @@
 //! notice in the other. The call replaces it with a pipe, so the command never has the socket.
 
 use std::{
-    convert::Infallible,
     fs::File,
     io::{self, Read, Write},
     net::Shutdown,
@@ -55,11 +54,7 @@ impl Notifier {
 
     /// Sends `notice` after the first attempt at the release and the record, which takes at most
     /// 1.5 call timeouts. An earlier hook would find the lock held on a healthy store.
-    pub(crate) async fn send_if_overdue(
-        &self,
-        notice: Notice,
-        call_timeout: Duration,
-    ) -> Infallible {
+    pub(crate) async fn send_if_overdue(&self, notice: Notice, call_timeout: Duration) -> ! {
         let first_attempt = call_timeout.saturating_add(call_timeout / 2);
         CLOCK
             .sleep_until(CLOCK.now().after(first_attempt).after(MARGIN))

@@ -288,7 +288,7 @@ pub(super) fn lock_file(command: &str) -> Option<&str> {
     let arguments = words(command)
         .skip_while(|it| basename(it) != wrapper)
         .skip(1);
-    let mut values = arguments.map(|it| it.strip_prefix("--lockfile=").unwrap_or(it));
+    let mut values = arguments.map(|it| it.trim_prefix("--lockfile="));
     values.find(|it| !it.starts_with('-') && it.parse::<f64>().is_err())
 }
 

@@ -57,7 +57,7 @@ pub(super) struct Entry<'a> {
 }
 
 pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
-    let text = text.strip_prefix(BOM).unwrap_or(text);
+    let text = text.trim_prefix(BOM);
     let mut lines: Vec<Line<'_>> = Vec::new();
     let mut pending: Option<(usize, &[u8])> = None;
     let unused = || {

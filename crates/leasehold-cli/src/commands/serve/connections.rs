@@ -1,6 +1,6 @@
 //! Accepts connections, and closes those that send no request.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use axum::{Router, serve::Listener};
 use hyper::server::conn::http1;
@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Like `axum::serve`, which has no timeout, so that silent peers would use up the descriptors.
-pub(super) async fn accept(mut listener: TcpListener, pages: Router) -> Infallible {
+pub(super) async fn accept(mut listener: TcpListener, pages: Router) -> ! {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new());
     http.header_read_timeout(HEADER_TIMEOUT);

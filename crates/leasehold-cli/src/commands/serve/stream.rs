@@ -1,6 +1,6 @@
 //! Server-sent events: everything once, and then what changes.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::response::{
     IntoResponse, Response,
@@ -41,6 +41,6 @@ pub(super) fn respond(board: Arc<Board>) -> Response {
         }
     });
     let alive = KeepAlive::new().interval(SIGN_OF_LIFE);
-    let events = stream::poll_fn(move |cx| told.poll_recv(cx)).map(Ok::<_, Infallible>);
+    let events = stream::poll_fn(move |cx| told.poll_recv(cx)).map(Ok::<_, !>);
     Sse::new(events).keep_alive(alive).into_response()
 }

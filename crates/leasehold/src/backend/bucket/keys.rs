@@ -77,7 +77,7 @@ fn beneath(folder: &Path, text: &str) -> Result<Path, Failure> {
 /// The key whose object this is; `None` for the objects of others.
 pub(super) fn key(folder: &Path, object: &Path) -> Option<String> {
     let text = object.as_ref().strip_prefix(folder.as_ref())?;
-    let text = text.strip_prefix('/').unwrap_or(text).replace("=/", "");
+    let text = text.trim_prefix('/').replace("=/", "");
     if text.contains(['/', '~']) {
         return None;
     }

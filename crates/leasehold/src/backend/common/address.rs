@@ -87,7 +87,7 @@ pub(crate) fn with_password(url: &str, password: &str) -> Option<String> {
 /// `url` without what env files leave around a value: white space, a BOM, a pair of quotes.
 pub(crate) fn trimmed(url: &str) -> &str {
     let url = url.trim_start_matches('\u{feff}').trim();
-    let inside = |quote| url.strip_prefix(quote)?.strip_suffix(quote);
+    let inside = |quote| url.strip_circumfix(quote, quote);
     inside('"').or(inside('\'')).map_or(url, str::trim)
 }
 

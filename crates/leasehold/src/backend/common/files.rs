@@ -59,13 +59,9 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 /// The text in a file, without a byte-order mark. It is UTF-8, unless that mark says UTF-16, as
 /// Windows PowerShell's does. What is invalid becomes U+FFFD.
 pub(crate) fn text(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks().0.iter().copied().map(unit);
-        String::from_utf16_lossy(&Vec::from_iter(units))
-    };
     match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le_lossy(rest),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be_lossy(rest),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     }
 }

@@ -100,7 +100,7 @@ impl Config {
         let path = match rest.strip_prefix("//") {
             None => rest,
             Some(rest) => {
-                let path = rest.strip_prefix("localhost").unwrap_or(rest);
+                let path = rest.trim_prefix("localhost");
                 if !path.starts_with('/') {
                     return Err(refuse("a file: URL cannot have a host"));
                 }

@@ -41,7 +41,7 @@ fn is_exempt(host: &str, port: u16, no_proxy: &str) -> bool {
         if let Ok(network) = entry.parse::<IpNet>() {
             return address.is_some_and(|it| network.contains(&it));
         }
-        let pattern = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry);
+        let pattern = entry.trim_suffix(&format!(":{port}"));
         if address.is_some() {
             return [entry, pattern.trim_matches(['[', ']'])]
                 .iter()

@@ -85,9 +85,9 @@ const MARKER: &str = "marker.invalid";
 /// the same with [`MARKER`] as that name. Returns `None` unless they differ exactly as expected.
 fn server_name<'a>(shown: &'a str, marked: &str, host: &'a str) -> Option<&'a str> {
     let (before, after) = marked.split_once(&format!("{:?}", Some(MARKER)))?;
-    match shown.strip_prefix(before)?.strip_suffix(after)? {
+    match shown.strip_circumfix(before, after)? {
         "None" => Some(host),
-        name => name.strip_prefix("Some(\"")?.strip_suffix("\")"),
+        name => name.strip_circumfix("Some(\"", "\")"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! What the keys and channels of a lock are called.
 
+use core::fmt::NumBuffer;
 use std::fmt;
 
 use leasehold_core::{ClientId, Name};
@@ -218,7 +219,7 @@ impl Companion {
         };
         text.push_str(prefix);
         text.push('{');
-        text.push_str(itoa::Buffer::new().format(tag));
+        text.push_str(tag.format_into(&mut NumBuffer::new()));
         text.push_str(kind);
         text.push_str(name);
     }

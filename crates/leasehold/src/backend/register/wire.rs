@@ -109,7 +109,7 @@ fn read_line(value: &mut Value, line: &str) -> Option<()> {
     };
     let (owner, mode) = (Owner::parse(owner).ok()?, read_mode(mode)?);
     let end = WRITTEN.after(read_micros(left)?);
-    let write = stamp.strip_suffix('?').unwrap_or(stamp);
+    let write = stamp.trim_suffix('?');
     let stamp = Stamp {
         write: u64::from_str_radix(write, 16).ok()?,
         seemed_over: stamp.len() > write.len(),

@@ -157,7 +157,7 @@ fn numbered(node: &str) -> Option<(&str, &'static str, i64)> {
 
 /// Ten characters or more, which may begin with a minus.
 fn number(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     let written = text.len() >= 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
     written.then(|| text.parse().ok()).flatten()
 }

@@ -7,7 +7,6 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    convert::Infallible,
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -155,7 +154,7 @@ impl RetryBudget {
     }
 
     /// Hands out the tokens. A waiter cannot do that for the others, because its task may be blocked.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         loop {
             let next = self.hand_out(Duration::ZERO);
             tokio::select! { biased;

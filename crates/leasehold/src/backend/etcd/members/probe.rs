@@ -2,7 +2,7 @@
 //!
 //! A linearizable read on the request's connection races reads on new connections to the members.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use http::uri::PathAndQuery;
 use leasehold_core::Instant;
@@ -87,7 +87,7 @@ impl Router {
 
     /// Runs beside a call, and never returns. If that is a renewal and takes a quarter of the TTL,
     /// the lock is worth another replacement.
-    pub(super) async fn end_hold_down_if_overdue(&self) -> Infallible {
+    pub(super) async fn end_hold_down_if_overdue(&self) -> ! {
         if let Some(ttl) = Context::current().shortest_ttl {
             sleep(ttl / 4).await;
             lock(&self.left_busy_at).clear();

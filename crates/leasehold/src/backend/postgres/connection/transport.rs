@@ -1,7 +1,6 @@
 //! The socket, TLS and the login.
 
 use std::{
-    convert::Infallible,
     future::{Ready, ready},
     io,
     net::SocketAddr,
@@ -229,8 +228,8 @@ impl Drop for Stream {
 
 impl TlsConnect<Empty> for Stream {
     type Stream = Self;
-    type Error = Infallible;
-    type Future = Ready<Result<Self, Infallible>>;
+    type Error = !;
+    type Future = Ready<Result<Self, !>>;
 
     fn connect(self, _: Empty) -> Self::Future {
         ready(Ok(self))
