@@ -1,6 +1,6 @@
 //! Chooses the cryptography of all TLS connections.
 
-#![allow(deprecated, reason = "aws-lc needs more build tools than ring")]
+#![allow(deprecated, reason = "DESIGN.md says why TLS uses ring")]
 
 use std::sync::Arc;
 
