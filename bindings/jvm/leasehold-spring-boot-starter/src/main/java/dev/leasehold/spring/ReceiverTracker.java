@@ -1,21 +1,49 @@
 package dev.leasehold.spring;
 
+import java.lang.classfile.CodeElement;
+import java.lang.classfile.Label;
+import java.lang.classfile.Opcode;
+import java.lang.classfile.TypeKind;
+import java.lang.classfile.instruction.ArrayLoadInstruction;
+import java.lang.classfile.instruction.ArrayStoreInstruction;
+import java.lang.classfile.instruction.BranchInstruction;
+import java.lang.classfile.instruction.ConstantInstruction;
+import java.lang.classfile.instruction.ConvertInstruction;
+import java.lang.classfile.instruction.FieldInstruction;
+import java.lang.classfile.instruction.InvokeDynamicInstruction;
+import java.lang.classfile.instruction.InvokeInstruction;
+import java.lang.classfile.instruction.LabelTarget;
+import java.lang.classfile.instruction.LoadInstruction;
+import java.lang.classfile.instruction.LookupSwitchInstruction;
+import java.lang.classfile.instruction.MonitorInstruction;
+import java.lang.classfile.instruction.NewMultiArrayInstruction;
+import java.lang.classfile.instruction.NewObjectInstruction;
+import java.lang.classfile.instruction.NewPrimitiveArrayInstruction;
+import java.lang.classfile.instruction.NewReferenceArrayInstruction;
+import java.lang.classfile.instruction.OperatorInstruction;
+import java.lang.classfile.instruction.ReturnInstruction;
+import java.lang.classfile.instruction.StackInstruction;
+import java.lang.classfile.instruction.StoreInstruction;
+import java.lang.classfile.instruction.SwitchCase;
+import java.lang.classfile.instruction.TableSwitchInstruction;
+import java.lang.classfile.instruction.ThrowInstruction;
+import java.lang.classfile.instruction.TypeCheckInstruction;
+import java.lang.constant.ClassDesc;
+import java.lang.constant.ConstantDesc;
+import java.lang.constant.DirectMethodHandleDesc;
+import java.lang.constant.MethodTypeDesc;
+import java.lang.invoke.MethodHandleInfo;
 import java.util.BitSet;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
-import org.springframework.asm.Handle;
-import org.springframework.asm.Label;
-import org.springframework.asm.MethodVisitor;
-import org.springframework.asm.Opcodes;
-import org.springframework.asm.SpringAsmInfo;
-import org.springframework.asm.Type;
 
 /**
  * Finds the calls in a method's bytecode whose receiver is certainly the bean. It follows the
  * operand stack, and forgets what it cannot follow, such as a copy in a local variable.
  */
-final class ReceiverTracker extends MethodVisitor implements Opcodes {
+final class ReceiverTracker implements Consumer<CodeElement> {
   static final int NO_VARIABLE = -1;
 
   private final Consumer<String> onCall;
@@ -37,11 +65,10 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
    *
    * @param beanVariable {@link #NO_VARIABLE} in an anonymous class, whose outer instance is the
    *     bean
-   * @param onCall receives the name and the descriptor of each callee, after its class if it is
-   *     static
+   * @param onCall receives the name and the descriptor of each callee, after that of its class if
+   *     it is static
    */
   ReceiverTracker(int beanVariable, Consumer<String> onCall) {
-    super(SpringAsmInfo.ASM_VERSION);
     this.isInAnonymousClass = beanVariable == NO_VARIABLE;
     this.beanVariable = beanVariable;
     this.onCall = onCall;
@@ -51,133 +78,131 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
    * The variable that stands for {@code this} in a static method: its first parameter of its own
    * class. Kotlin compiles lambdas and default arguments to such methods.
    */
-  static int receiverOfStatic(String owner, String descriptor) {
-    int variable = 0;
-    for (Type parameter : Type.getArgumentTypes(descriptor)) {
-      if (parameter.equals(Type.getObjectType(owner))) {
-        return variable;
+  static int receiverOfStatic(ClassDesc owner, MethodTypeDesc type) {
+    int index = type.parameterList().indexOf(owner);
+    return index < 0 ? NO_VARIABLE : slots(type.parameterList().subList(0, index));
+  }
+
+  @Override
+  public void accept(CodeElement element) {
+    switch (element) {
+      case LoadInstruction load -> {
+        replace(0, load.typeKind().slotSize());
+        stack.set(0, load.typeKind() == TypeKind.REFERENCE && load.slot() == beanVariable);
       }
-      variable += parameter.getSize();
-    }
-    return NO_VARIABLE;
-  }
-
-  @Override
-  public void visitVarInsn(int opcode, int variable) {
-    int size = opcode == LLOAD || opcode == DLOAD || opcode == LSTORE || opcode == DSTORE ? 2 : 1;
-    if (opcode <= ALOAD) {
-      replace(0, size);
-      stack.set(0, opcode == ALOAD && variable == beanVariable);
-    } else {
-      replace(size, 0);
-      if (variable == beanVariable) {
-        beanVariable = NO_VARIABLE;
+      case StoreInstruction store -> {
+        replace(store.typeKind().slotSize(), 0);
+        if (store.slot() == beanVariable) {
+          beanVariable = NO_VARIABLE;
+        }
       }
+      case FieldInstruction field -> access(field);
+      case InvokeInstruction call -> invoke(call);
+      case InvokeDynamicInstruction call -> capture(call);
+      case StackInstruction shuffle -> shuffle(shuffle.opcode());
+
+      case LabelTarget target -> arriveAt(target.label());
+      case BranchInstruction branch -> branch(branch);
+      case TableSwitchInstruction table -> select(table.defaultTarget(), table.cases());
+      case LookupSwitchInstruction lookup -> select(lookup.defaultTarget(), lookup.cases());
+      case ReturnInstruction _, ThrowInstruction _ -> isReachable = false;
+
+      // These never yield the bean, so only their number of slots matters.
+      case ConstantInstruction constant -> replace(0, constant.typeKind().slotSize());
+      case ArrayLoadInstruction load -> replace(2, load.typeKind().slotSize());
+      case ArrayStoreInstruction store -> replace(2 + store.typeKind().slotSize(), 0);
+      case ConvertInstruction cast -> replace(cast.fromType().slotSize(), cast.toType().slotSize());
+      case OperatorInstruction operator -> compute(operator);
+      case MonitorInstruction _ -> replace(1, 0);
+      case NewObjectInstruction _ -> replace(0, 1);
+      case NewPrimitiveArrayInstruction _, NewReferenceArrayInstruction _ -> replace(1, 1);
+      case NewMultiArrayInstruction array -> replace(array.dimensions(), 1);
+      case TypeCheckInstruction check when check.opcode() == Opcode.INSTANCEOF -> replace(1, 1);
+      default -> {}
     }
   }
 
-  @Override
-  public void visitFieldInsn(int opcode, String owner, String name, String descriptor) {
-    int size = Type.getType(descriptor).getSize();
-    int receiver = opcode == GETFIELD || opcode == PUTFIELD ? 1 : 0;
-    if (opcode == GETFIELD || opcode == GETSTATIC) {
-      replace(receiver, size);
-      stack.set(0, isInAnonymousClass && name.equals("this$0"));
+  private void access(FieldInstruction field) {
+    Opcode opcode = field.opcode();
+    int receiver = opcode == Opcode.GETFIELD || opcode == Opcode.PUTFIELD ? 1 : 0;
+    if (opcode == Opcode.GETFIELD || opcode == Opcode.GETSTATIC) {
+      replace(receiver, slots(field.typeSymbol()));
+      stack.set(0, isInAnonymousClass && field.name().equalsString("this$0"));
     } else {
-      replace(receiver + size, 0);
+      replace(receiver + slots(field.typeSymbol()), 0);
     }
   }
 
-  @Override
-  public void visitMethodInsn(
-      int opcode, String owner, String name, String descriptor, boolean isInterface) {
-    int slots = argumentSlots(descriptor) + (opcode == INVOKESTATIC ? 0 : 1);
-    report(opcode == INVOKESTATIC, owner, name, descriptor, slots);
-    replace(slots, Type.getReturnType(descriptor).getSize());
+  private void invoke(InvokeInstruction call) {
+    boolean isStatic = call.opcode() == Opcode.INVOKESTATIC;
+    int slots = slots(call.typeSymbol().parameterList()) + (isStatic ? 0 : 1);
+    String name = call.name().stringValue();
+    report(isStatic, call.owner().asSymbol(), name, call.type().stringValue(), slots);
+    replace(slots, slots(call.typeSymbol().returnType()));
   }
 
   /** A lambda or a method reference that captures the bean counts as a call. */
-  @Override
-  public void visitInvokeDynamicInsn(
-      String name, String descriptor, Handle bootstrap, Object... arguments) {
-    int slots = argumentSlots(descriptor);
-    if (arguments.length > 1 && arguments[1] instanceof Handle body) {
-      boolean isStatic = body.getTag() == H_INVOKESTATIC;
-      report(isStatic, body.getOwner(), body.getName(), body.getDesc(), slots);
+  private void capture(InvokeDynamicInstruction call) {
+    int slots = slots(call.typeSymbol().parameterList());
+    List<ConstantDesc> arguments = call.bootstrapArgs();
+    if (arguments.size() > 1 && arguments.get(1) instanceof DirectMethodHandleDesc body) {
+      boolean isStatic = body.refKind() == MethodHandleInfo.REF_invokeStatic;
+      report(isStatic, body.owner(), body.methodName(), body.lookupDescriptor(), slots);
     }
-    replace(slots, Type.getReturnType(descriptor).getSize());
+    replace(slots, slots(call.typeSymbol().returnType()));
   }
 
   /** Reports a call whose first arguments fill {@code slots}, if the bean is its receiver. */
-  private void report(boolean isStatic, String owner, String name, String descriptor, int slots) {
-    int receiver = isStatic ? receiverOfStatic(owner, descriptor) : 0;
+  private void report(
+      boolean isStatic, ClassDesc owner, String name, String descriptor, int slots) {
+    int receiver = isStatic ? receiverOfStatic(owner, MethodTypeDesc.ofDescriptor(descriptor)) : 0;
     if (receiver != NO_VARIABLE && receiver < slots && stack.get(slots - 1 - receiver)) {
-      onCall.accept((isStatic ? owner + "." : "") + name + descriptor);
+      onCall.accept((isStatic ? owner.descriptorString() : "") + name + descriptor);
     }
   }
 
-  @Override
-  public void visitInsn(int opcode) {
-    if (opcode == DUP) {
-      replace(0, 1);
-      stack.set(0, stack.get(1));
-    } else if (opcode >= DUP_X1 && opcode <= SWAP) {
-      stack.clear();
-    } else if ((opcode >= IRETURN && opcode <= RETURN) || opcode == ATHROW) {
-      isReachable = false;
-    } else {
-      // None of the others replaces the bean with a result.
-      int growth = growth(opcode);
-      replace(Math.max(0, -growth), Math.max(0, growth));
+  private void shuffle(Opcode opcode) {
+    switch (opcode) {
+      case POP -> replace(1, 0);
+      case POP2 -> replace(2, 0);
+      case DUP -> {
+        replace(0, 1);
+        stack.set(0, stack.get(1));
+      }
+      default -> stack.clear();
     }
   }
 
-  @Override
-  public void visitIntInsn(int opcode, int operand) {
-    replace(opcode == NEWARRAY ? 1 : 0, 1);
-  }
-
-  @Override
-  public void visitLdcInsn(Object value) {
-    replace(0, value instanceof Long || value instanceof Double ? 2 : 1);
-  }
-
-  @Override
-  public void visitTypeInsn(int opcode, String type) {
-    if (opcode != CHECKCAST) {
-      replace(opcode == NEW ? 0 : 1, 1);
+  private void compute(OperatorInstruction operator) {
+    int size = operator.typeKind().slotSize();
+    switch (operator.opcode()) {
+      case ARRAYLENGTH, INEG, LNEG, FNEG, DNEG -> replace(size, size);
+      case ISHL, ISHR, IUSHR, LSHL, LSHR, LUSHR -> replace(size + 1, size);
+      case LCMP, FCMPL, FCMPG, DCMPL, DCMPG -> replace(2 * size, 1);
+      default -> replace(2 * size, size);
     }
   }
 
-  @Override
-  public void visitMultiANewArrayInsn(String descriptor, int dimensions) {
-    replace(dimensions, 1);
+  private void branch(BranchInstruction branch) {
+    int operands =
+        switch (branch.opcode()) {
+          case GOTO, GOTO_W -> 0;
+          case IFEQ, IFNE, IFLT, IFGE, IFGT, IFLE, IFNULL, IFNONNULL -> 1;
+          default -> 2;
+        };
+    replace(operands, 0);
+    jumpTo(branch.target());
+    isReachable = operands > 0;
   }
 
-  @Override
-  public void visitJumpInsn(int opcode, Label target) {
-    boolean comparesTwo = opcode >= IF_ICMPEQ && opcode <= IF_ACMPNE;
-    replace(comparesTwo ? 2 : opcode == GOTO ? 0 : 1, 0);
-    jumpTo(target);
-    isReachable = opcode != GOTO;
-  }
-
-  @Override
-  public void visitTableSwitchInsn(int min, int max, Label otherwise, Label... cases) {
-    visitLookupSwitchInsn(otherwise, new int[0], cases);
-  }
-
-  @Override
-  public void visitLookupSwitchInsn(Label otherwise, int[] keys, Label[] cases) {
-    visitJumpInsn(IFEQ, otherwise);
-    for (Label it : cases) {
-      jumpTo(it);
-    }
+  private void select(Label otherwise, List<SwitchCase> cases) {
+    replace(1, 0);
+    jumpTo(otherwise);
+    cases.forEach(it -> jumpTo(it.target()));
     isReachable = false;
   }
 
-  @Override
-  public void visitLabel(Label label) {
+  private void arriveAt(Label label) {
     if (isReachable) {
       jumpTo(label);
     }
@@ -196,31 +221,11 @@ final class ReceiverTracker extends MethodVisitor implements Opcodes {
     stack = next;
   }
 
-  private static int argumentSlots(String descriptor) {
-    // ASM counts a receiver too.
-    return (Type.getArgumentsAndReturnSizes(descriptor) >> 2) - 1;
+  private static int slots(List<ClassDesc> types) {
+    return types.stream().mapToInt(ReceiverTracker::slots).sum();
   }
 
-  /** By how many slots an instruction without operands changes the stack. */
-  private static int growth(int opcode) {
-    if (opcode >= ACONST_NULL && opcode <= DCONST_1) {
-      return opcode == LCONST_0 || opcode == LCONST_1 || opcode >= DCONST_0 ? 2 : 1;
-    } else if (opcode >= IALOAD && opcode <= SALOAD) {
-      return opcode == LALOAD || opcode == DALOAD ? 0 : -1;
-    } else if (opcode >= IASTORE && opcode <= SASTORE) {
-      return opcode == LASTORE || opcode == DASTORE ? -4 : -3;
-    } else if ((opcode >= IADD && opcode <= DREM) || (opcode >= IAND && opcode <= LXOR)) {
-      // Those for long and double are the odd ones.
-      return opcode % 2 == 1 ? -2 : -1;
-    } else if (opcode >= ISHL && opcode <= LUSHR) {
-      return -1;
-    }
-    return switch (opcode) {
-      case I2L, I2D, F2L, F2D -> 1;
-      case POP, L2I, L2F, D2I, D2F, FCMPL, FCMPG, MONITORENTER, MONITOREXIT -> -1;
-      case POP2 -> -2;
-      case LCMP, DCMPL, DCMPG -> -3;
-      default -> 0;
-    };
+  private static int slots(ClassDesc type) {
+    return TypeKind.from(type).slotSize();
   }
 }

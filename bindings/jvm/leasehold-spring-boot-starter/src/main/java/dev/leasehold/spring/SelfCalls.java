@@ -2,6 +2,12 @@ package dev.leasehold.spring;
 
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.classfile.ClassFile;
+import java.lang.classfile.ClassModel;
+import java.lang.classfile.MethodModel;
+import java.lang.constant.ClassDesc;
+import java.lang.invoke.MethodType;
+import java.lang.reflect.AccessFlag;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.ArrayList;
@@ -9,15 +15,9 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import org.springframework.asm.ClassReader;
-import org.springframework.asm.ClassVisitor;
-import org.springframework.asm.MethodVisitor;
-import org.springframework.asm.SpringAsmInfo;
-import org.springframework.asm.Type;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.util.ClassUtils;
 
@@ -80,7 +80,7 @@ final class SelfCalls {
 
   private List<Call> callsOf(Method callee) {
     if (isStatic(callee)) {
-      String qualified = Type.getInternalName(callee.getDeclaringClass()) + "." + signature(callee);
+      String qualified = callee.getDeclaringClass().descriptorString() + signature(callee);
       return calls.stream().filter(it -> it.signature().equals(qualified)).toList();
     }
     if (isPrivate(callee)) {
@@ -120,31 +120,30 @@ final class SelfCalls {
 
   /** Reads {@code type}, which is {@code owner} or an anonymous class in one of its methods. */
   private void read(Class<?> type, Class<?> owner) {
-    boolean isOwner = type.equals(owner);
-    var visitor =
-        new ClassVisitor(SpringAsmInfo.ASM_VERSION) {
-          @Override
-          public @Nullable MethodVisitor visitMethod(
-              int access, String name, String descriptor, String generic, String[] thrown) {
-            Method caller = isOwner ? declared(type, name + descriptor) : type.getEnclosingMethod();
-            Consumer<String> onCall = it -> calls.add(new Call(caller, owner, it));
-            if (!Modifier.isStatic(access)) {
-              return new ReceiverTracker(isOwner ? 0 : ReceiverTracker.NO_VARIABLE, onCall);
-            }
-            int bean = ReceiverTracker.receiverOfStatic(Type.getInternalName(type), descriptor);
-            return isOwner && caller != null && bean != ReceiverTracker.NO_VARIABLE
-                ? new ReceiverTracker(bean, onCall)
-                : null;
-          }
-        };
     try (InputStream bytes = type.getResourceAsStream(ClassUtils.getClassFileName(type))) {
       // A class that was generated at run time has no file.
       if (bytes != null) {
-        new ClassReader(bytes).accept(visitor, ClassReader.SKIP_DEBUG | ClassReader.SKIP_FRAMES);
+        ClassModel model = ClassFile.of().parse(bytes.readAllBytes());
+        model.methods().forEach(it -> read(it, model.thisClass().asSymbol(), type, owner));
       }
     } catch (IOException | IllegalArgumentException unreadable) {
-      // As with a newer format than Spring knows. No call is certain then.
+      // No call is certain then.
     }
+  }
+
+  private void read(MethodModel method, ClassDesc declaring, Class<?> type, Class<?> owner) {
+    boolean isOwner = type.equals(owner);
+    String signature = method.methodName().stringValue() + method.methodType().stringValue();
+    Method caller = isOwner ? declared(type, signature) : type.getEnclosingMethod();
+    int bean = isOwner ? 0 : ReceiverTracker.NO_VARIABLE;
+    if (method.flags().has(AccessFlag.STATIC)) {
+      bean = ReceiverTracker.receiverOfStatic(declaring, method.methodTypeSymbol());
+      if (!isOwner || caller == null || bean == ReceiverTracker.NO_VARIABLE) {
+        return;
+      }
+    }
+    var tracker = new ReceiverTracker(bean, it -> calls.add(new Call(caller, owner, it)));
+    method.code().ifPresent(code -> code.forEach(tracker));
   }
 
   private static @Nullable Method declared(Class<?> type, String signature) {
@@ -166,7 +165,8 @@ final class SelfCalls {
   }
 
   private static String signature(Method method) {
-    return method.getName() + Type.getMethodDescriptor(method);
+    MethodType type = MethodType.methodType(method.getReturnType(), method.getParameterTypes());
+    return method.getName() + type.descriptorString();
   }
 
   private static boolean isPrivate(Method method) {
