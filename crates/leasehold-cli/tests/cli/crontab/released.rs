@@ -165,7 +165,7 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
         json!([said.code(), said.json()["jobs"][0]["summary"]])
     };
     for (mode, command, expected) in [
-        ("--once", "echo ran", json!([0, "started"])),
+        ("--once", "echo ran", json!([0, "succeeded"])),
         (
             "--now a",
             "echo ran; exit 3",
@@ -174,7 +174,7 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
         (
             "--now a",
             "echo ran",
-            json!([1, "started, previously failed (status 3)"]),
+            json!([1, "succeeded, previously failed (status 3)"]),
         ),
     ] {
         write(store, &job("a --allow-overlap", due, command));
@@ -185,16 +185,15 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
 
 #[test]
 #[ignore = "deep: needs the previous release"]
-fn an_overlapping_run_of_the_previous_release_counts_as_started_and_not_as_crashed() {
+fn the_overlapping_runs_of_both_releases_count_as_succeeded() {
     let store = &Store::new();
     write(store, &job("a --allow-overlap", "@yearly", "true"));
-    for (is_previous, summary) in [(true, "started"), (false, "succeeded"), (true, "started")] {
-        let run = if is_previous { ask_previous } else { ask };
+    for run in [ask_previous, ask, ask_previous] {
         assert_eq!(run(store, "crontab run --now a").code(), 0);
         let said = ask(store, "jobs --check --json --crontab");
         assert_eq!(
             (said.code(), &said.json()["jobs"][0]["summary"]),
-            (0, &json!(summary))
+            (0, &json!("succeeded"))
         );
     }
 }
