@@ -1,8 +1,8 @@
 //! Reads job records, as JSON.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use leasehold::{JobOutcome, JobRecord, JobRun};
+use leasehold::{JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use crate::{
@@ -35,20 +35,13 @@ impl Client {
 fn record(language: Language, job: &JobRecord) -> Value {
     let time = |at: SystemTime| language.number(at.duration_since(UNIX_EPOCH).unwrap_or_default());
     let run = |run: &JobRun| {
-        // Programs can match the packages' outcomes exhaustively, so a start is a flag on a success.
-        let is_detached = run.outcome == JobOutcome::Started;
-        let (outcome, duration) = match is_detached {
-            true => (JobOutcome::Succeeded, Some(Duration::ZERO)),
-            false => (run.outcome, run.duration),
-        };
         json!({
-            "outcome": outcome.as_str(),
-            "detached": is_detached,
+            "outcome": run.outcome.as_str(),
             "status": run.status,
             "host": run.host,
             "pid": run.pid,
             language.spell("started_at"): time(run.started_at),
-            "duration": duration.map(|it| language.number(it)),
+            "duration": run.duration.map(|it| language.number(it)),
             language.spell("fencing_token"): run.fencing_token.get(),
             "manual": run.manual,
         })

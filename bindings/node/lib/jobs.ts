@@ -1,18 +1,17 @@
 /** One run of a periodic job. */
 export interface JobRun {
-  outcome: 'running' | 'succeeded' | 'failed' | 'terminated' | 'crashed'
+  /** A `started` run had no lock, and the record has only its start. That counts as a success. */
+  outcome: 'running' | 'succeeded' | 'failed' | 'terminated' | 'crashed' | 'started'
   /** The exit status of a CLI command that failed, or that has left descendants running. */
   status: number | null
   host: string
   pid: number
   startedAt: Date
-  /** In milliseconds, and unknown after a crash. */
+  /** In milliseconds, and unknown for a `crashed` or `started` run. */
   duration: number | null
   fencingToken: number
   /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
-  /** Whether only its start is known, as for `--allow-overlap` in 0.1. It counts as succeeded. */
-  detached: boolean
 }
 
 /** Consecutive occurrences of a `cron` job that no host ran. */

@@ -37,11 +37,11 @@ test('a record reports missed occurrences', async (locks) => {
   assert.deepEqual(verdicts, [false, true])
 })
 
-test('a run without the lock is a success with a flag', async (locks) => {
+test('a run of unknown outcome is started, and no failure', async (locks) => {
   const label = 'job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached'
   await (await locks.lock('leasehold-job.job', { shared: true, label }).acquire()).intoLease()
-  const [{ lastRun }] = await locks.jobs()
-  assert.deepEqual([lastRun.outcome, lastRun.duration, lastRun.detached], ['succeeded', 0, true])
+  const [{ lastRun, failed }] = await locks.jobs()
+  assert.deepEqual([lastRun.outcome, lastRun.duration, failed], ['started', null, false])
 })
 
 test('only a verbose logger learns why a call was skipped', async (_, script) => {

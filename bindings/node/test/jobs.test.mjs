@@ -27,7 +27,7 @@ test('a record has its verdicts and the allowance for a late run', unixOnly, asy
   const [{ healthy, overdue, missed, lastMiss, lastRun }] = await locks.jobs()
   assert.deepEqual([healthy, overdue, missed, lastMiss], [true, false, false, null])
   assert.deepEqual([await locks.isJobHealthy('job'), await locks.isJobHealthy('jo')], [true, false])
-  assert.equal(lastRun.detached, false)
+  assert.equal(lastRun.outcome, 'succeeded')
   const store = [
     '--url',
     redis,

@@ -96,13 +96,14 @@ class Cron(Case):
         self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
         self.assertFalse(self.locks.is_job_healthy("job"))
 
-    def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
+    def test_a_run_of_unknown_outcome_is_started_and_no_failure(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"
         self.locks.lock("leasehold-job.a", shared=True, label=label).acquire().into_lease()
         self.locks.cron("b", daily(0)[0], timezone="UTC", record=True).run(occurrence)
-        started, other = (it.last_run for it in self.locks.jobs())
-        self.assertEqual((started.outcome, started.duration), ("succeeded", 0))
-        self.assertEqual((started.detached, other.detached), (True, False))
+        started, other = self.locks.jobs()
+        self.assertEqual((started.last_run.outcome, started.last_run.duration), ("started", None))
+        self.assertFalse(started.failed)
+        self.assertEqual(other.last_run.outcome, "succeeded")
 
     def test_a_wrong_schedule_is_refused_at_once(self) -> None:
         for expression, zone in (("0 0 6 * * *", "UTC"), ("0 0 30 2 *", "UTC"), ("@daily", "Oz")):
@@ -158,7 +159,7 @@ class Records(Case):
         [record] = self.locks.jobs()
         self.assertIn("healthy=True", repr(record))
         self.assertIs(replace(record, name="other").healthy, True)
-        self.assertIs(asdict(record)["last_run"]["detached"], False)
+        self.assertIs(asdict(record)["last_run"]["manual"], False)
 
     def test_the_check_of_one_job_does_not_scan_the_store(self) -> None:
         server = self.enterContext(redis.from_url(REDIS))

@@ -10,19 +10,18 @@ from typing import Any, Literal
 class JobRun:
     """One run of a periodic job."""
 
-    outcome: Literal["running", "succeeded", "failed", "terminated", "crashed"]
+    outcome: Literal["running", "succeeded", "failed", "terminated", "crashed", "started"]
+    """A `started` run had no lock, and the record has only its start. That counts as a success."""
     status: int | None
     """The exit status of a CLI command that failed, or that has left descendants running."""
     host: str
     pid: int
     started_at: datetime
     duration: float | None
-    """In seconds, and unknown after a crash."""
+    """In seconds, and unknown for a `crashed` or `started` run."""
     fencing_token: int
     manual: bool
     """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
-    detached: bool
-    """Whether only its start is known, as for `--allow-overlap` in 0.1. It counts as succeeded."""
 
 
 @dataclass(frozen=True)

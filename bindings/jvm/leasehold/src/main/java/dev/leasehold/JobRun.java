@@ -13,11 +13,9 @@ import java.util.OptionalLong;
  * @param host where it ran
  * @param pid the process that ran it
  * @param startedAt when it started
- * @param duration how long it took; that is unknown after a crash
+ * @param duration how long it took; that is unknown after a crash, or if it is only started
  * @param fencingToken its fencing token
  * @param manual whether it was started by hand
- * @param detached whether only its start is known, as for an overlapping run in 0.1; it then counts
- *     as succeeded
  */
 public record JobRun(
     Outcome outcome,
@@ -27,8 +25,7 @@ public record JobRun(
     Instant startedAt,
     Optional<Duration> duration,
     long fencingToken,
-    boolean manual,
-    boolean detached) {
+    boolean manual) {
   /** How a run ended. */
   public enum Outcome {
     /** It has not ended yet. */
@@ -40,7 +37,9 @@ public record JobRun(
     /** The work was interrupted, or its client was closed. */
     TERMINATED,
     /** Its lock expired without a release. */
-    CRASHED
+    CRASHED,
+    /** It ran without the lock, and the record has only its start. That counts as a success. */
+    STARTED
   }
 
   static JobRun of(Json json) {
@@ -52,7 +51,6 @@ public record JobRun(
         json.get("startedAt").instant(),
         json.get("duration").optional(Json::duration),
         json.get("fencingToken").number(),
-        json.get("manual").isTrue(),
-        json.get("detached").isTrue());
+        json.get("manual").isTrue());
   }
 }

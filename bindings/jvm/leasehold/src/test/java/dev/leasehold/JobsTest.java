@@ -36,7 +36,7 @@ class JobsTest extends Fixture {
     assertThat(record.lastSuccess()).contains(record.lastRun());
     assertThat(record.lastFailure()).isEmpty();
     assertThat(record.healthy()).isTrue();
-    assertThat(record.missed() || record.lastRun().detached()).isFalse();
+    assertThat(record.missed()).isFalse();
     assertThat(record.lastRun().fencingToken()).isEqualTo(token);
     assertThat(record.lastRun().pid()).isEqualTo(ProcessHandle.current().pid());
     assertThat(record.lastRun().startedAt())
@@ -134,10 +134,12 @@ class JobsTest extends Fixture {
   }
 
   @Test
-  void aRunWithoutTheLockIsASuccessWithAFlag() throws Exception {
+  void aRunOfUnknownOutcomeIsStartedAndNoFailure() throws Exception {
     String run = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached";
     locks.readLock("leasehold-job.report").withLabel(run).acquire().intoLease();
-    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).lastRun().detached()).isTrue();
+    JobRecord record = recordWith(JobRun.Outcome.STARTED);
+    assertThat(record.lastRun().duration()).isEmpty();
+    assertThat(record.failed()).isFalse();
   }
 
   @Test
