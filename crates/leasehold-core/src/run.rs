@@ -51,8 +51,6 @@ pub enum MarkerAction {
 /// What the record says of a run, with its exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Its work runs without the lock.
-    Started,
     /// Its work is complete.
     Succeeded,
     /// Its work has failed, or has reported nothing.
@@ -158,11 +156,11 @@ impl Run {
         self.marker() == MarkerAction::Remove && !self.terms.is_manual
     }
 
-    /// What is recorded when the lock ends, which a loss or a closing client may have caused.
+    /// What is recorded when the lock ends, which a loss or a closing client may have caused. A
+    /// detached run has [its own outcome](Self::detached_outcome).
     #[must_use]
     pub fn outcome(self, is_lost: bool, is_closing: bool) -> Outcome {
         match self.ending {
-            _ if self.is_detached() => Outcome::Started,
             _ if is_lost => Outcome::Terminated(None),
             None | Some(JobEnding::NotStarted(None)) if is_closing => Outcome::Terminated(None),
             None => Outcome::Failed(None),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::Owner;
 
 use super::{
-    record::{Entries, JobOutcome, Stored},
+    record::{Entries, Stored},
     wire::{Entry, Kind},
 };
 
@@ -42,9 +42,6 @@ impl<'a> Entries<'a> {
         needed.extend(self.open_runs().chain(self.recent_crash(now)));
         let overlapping = Vec::from_iter(needed.iter().copied().filter(|it| it.entry.overlaps));
         for Stored { entry: run, .. } in overlapping {
-            // The entry that Leasehold 0.1 reads.
-            let start = (Kind::Ended(JobOutcome::Started), run.token);
-            needed.extend((self.all.iter()).find(|it| (it.entry.kind, it.entry.token) == start));
             needed.extend((self.all.iter()).find(|it| is_heartbeat_of(&it.entry, run)));
         }
         needed

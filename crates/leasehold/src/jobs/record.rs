@@ -125,8 +125,8 @@ pub enum JobOutcome {
     Terminated,
     /// Its heartbeats stopped without a result. The process may only be paused or partitioned.
     Crashed,
-    /// It runs without the lock, and its host sends neither heartbeats nor a success, because it has
-    /// Leasehold 0.1. It has reported no failure, so it counts as a success.
+    /// It ran without the lock, and the record has only its start. It has reported no failure, so it
+    /// counts as a success.
     Started,
 }
 

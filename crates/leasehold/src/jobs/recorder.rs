@@ -130,13 +130,15 @@ impl Recorder {
             (never, ()) = async { tokio::join!(biased; running, self.show_exited()) } => never,
         };
         // Read now, because the release may take a while.
-        let (run, is_closing) = (channel.get(), observer.is_closing());
+        let run = channel.get();
+        let is_closing = observer.is_closing();
         if run.is_detached() {
             return self.record_detached(&channel, (observer, flush)).await;
         }
         let entry = self.entry(Kind::Started);
         let shared = &self.writer.shared;
-        let (clock, limit) = (&shared.clock, shared.settings.call_timeout);
+        let clock = &shared.clock;
+        let limit = shared.settings.call_timeout;
         let until = clock.now().after(limit);
         let loss = match loss {
             None => clock.within(limit, observer.released()).await.flatten(),
@@ -163,7 +165,8 @@ impl Recorder {
 
     /// Records a run from the release of its lock, which `waiters` hold up, until its work ends.
     async fn record_detached(&self, channel: &RunChannel, waiters: (Observer, Flush)) {
-        let (writer, clock) = (&self.writer, &self.writer.shared.clock);
+        let writer = &self.writer;
+        let clock = &writer.shared.clock;
         let running = async {
             loop {
                 self.show_running(true).await;
@@ -181,8 +184,6 @@ impl Recorder {
         }
         let outcome = channel.get().detached_outcome();
         let mut ended = with_outcome(self.entry(Kind::Started), outcome);
-        // Of two results with one token, readers take the later.
-        ended.elapsed = ended.elapsed.max(Duration::from_millis(1));
         ended.overlaps = outcome == Outcome::Succeeded;
         let write = async {
             if !ended.overlaps {
@@ -193,23 +194,11 @@ impl Recorder {
                     ..ended.clone()
                 };
                 self.store(&note).await?;
-            } else if !self.announced.is_cancelled() {
-                self.store(&self.detached_start()).await?;
             }
             self.show_ended(&ended).await
         };
         let limit = ended.plan.period.max(writer.ttl.get());
         clock.within(limit, write).await;
-    }
-
-    /// All that Leasehold 0.1 reads of a detached run that does not fail.
-    fn detached_start(&self) -> Entry {
-        let entry = with_outcome(self.entry(Kind::Started), Outcome::Started);
-        Entry {
-            elapsed: Duration::ZERO,
-            lag: entry.elapsed,
-            ..entry
-        }
     }
 
     /// Waits for a `write` that is overdue. Its messages are warnings, like the one that they amend.
@@ -218,7 +207,8 @@ impl Recorder {
         retries: &Retries,
         write: impl Future<Output = T> + Send,
     ) -> Option<T> {
-        let (job, left) = (self.job(), (retries.until - retries.clock.now()).as_secs());
+        let job = self.job();
+        let left = (retries.until - retries.clock.now()).as_secs();
         if left > 0 && !retries.stop.is_cancelled() {
             tracing::warn!(target: "leasehold", "retrying the record of job {job:?} for up to {left}s");
         }
@@ -264,8 +254,10 @@ impl Recorder {
             .heartbeat
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(heartbeat.clone());
-        let (writer, clock) = (&self.writer, &self.writer.shared.clock);
-        let (retention, interval) = (started.retention(), writer.ttl.get() / 3);
+        let writer = &self.writer;
+        let clock = &writer.shared.clock;
+        let retention = started.retention();
+        let interval = writer.ttl.get() / 3;
         let mut next = clock.now().after(interval);
         // The heartbeat comes first: a start entry without one is a crash.
         let Some(grant) = writer
@@ -288,9 +280,6 @@ impl Recorder {
             {
                 clock.sleep_until(clock.now().after(interval)).await;
             }
-            if overlaps {
-                self.store(&self.detached_start()).await;
-            }
             self.prune(&started).await;
             if overlaps {
                 self.announced.cancel();
@@ -312,14 +301,16 @@ impl Recorder {
     async fn show_exited(&self) {
         let (status, descendants) = self.exited.wait().await.clone();
         let mut note = self.entry(Kind::Note(Note::Exited));
-        (note.status, note.descendants) = (Some(status), Some(descendants));
+        note.status = Some(status);
+        note.descendants = Some(descendants);
         // The schedule would leave no room for the names.
         note.plan.cron = None;
         self.store(&note).await;
     }
 
     async fn store(&self, entry: &Entry) -> Option<()> {
-        let (writer, owner) = (&self.writer, self.writer.owner(&entry.label()));
+        let writer = &self.writer;
+        let owner = writer.owner(&entry.label());
         writer
             .retry(|| writer.store(&owner, entry.retention()))
             .await
@@ -343,7 +334,8 @@ impl Recorder {
     /// Removes the entries that `written` has made obsolete. First it stores another copy if the
     /// write was delayed, and reports the crashes of earlier runs without the lock.
     async fn prune(&self, written: &Entry) -> Option<()> {
-        let (writer, mut written) = (&self.writer, written.clone());
+        let writer = &self.writer;
+        let mut written = written.clone();
         let mut status = writer.retry(|| writer.read()).await?;
         let entries = Entries::of(&status);
         let lag = self
@@ -359,7 +351,8 @@ impl Recorder {
         let is_noted = self.review(&entries).await;
         let crashes = entries.crash_reports(&written, writer.now());
         for (report, start) in &crashes {
-            let (owner, replaced) = (writer.owner_like(start, &report.label()), [*start]);
+            let owner = writer.owner_like(start, &report.label());
+            let replaced = [*start];
             writer
                 .retry(|| writer.store(&owner, report.retention()))
                 .await?;
@@ -415,7 +408,6 @@ impl Recorder {
 
 fn with_outcome(entry: Entry, outcome: Outcome) -> Entry {
     let (outcome, status) = match outcome {
-        Outcome::Started => (JobOutcome::Started, None),
         Outcome::Succeeded => (JobOutcome::Succeeded, None),
         Outcome::Failed(status) => (JobOutcome::Failed, status),
         Outcome::Terminated(status) => (JobOutcome::Terminated, status),

@@ -36,11 +36,7 @@ async fn each_occurrence_starts_once_beside_the_earlier_runs_and_a_gap_is_a_miss
         }
         let record = fleet.record().await;
         assert_eq!(record.last_success, Some(record.last_run));
-        assert_eq!(
-            fleet.entries().await,
-            3,
-            "the success in both forms, and the miss"
-        );
+        assert_eq!(fleet.entries().await, 2, "the success and the miss");
     }
 }
 
@@ -95,11 +91,7 @@ async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_en
         }
         let expected = (3..=25).map(|it| (it, if it < 10 { 1 } else { 2 }));
         assert_eq!(alerts, Vec::from_iter(expected));
-        assert_eq!(
-            fleet.entries().await,
-            3,
-            "the success in both forms, and the failure"
-        );
+        assert_eq!(fleet.entries().await, 2, "the success and the failure");
         assert_eq!(fleet.record().await.last_failure.unwrap().status, Some(1));
     }
 }

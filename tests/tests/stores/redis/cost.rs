@@ -156,7 +156,7 @@ async fn a_semaphore_does_not_read_its_holders_once_they_have_one_permit_each() 
     assert_eq!(calls_of(&server, &["zrange"]), before);
 }
 
-/// It writes as the previous release does.
+/// The test adds a permit to the sorted set, and leaves the mark alone.
 #[tokio::test]
 async fn the_permits_of_a_client_that_knows_no_mark_are_counted() {
     let (server, peer) = Peer::start().await;

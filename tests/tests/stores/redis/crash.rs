@@ -254,7 +254,7 @@ async fn no_waiter_is_served_in_a_grace_period() {
     server.cli(&["SAVE"]);
     server.restart(Data::Kept);
     until("it has reconnected", async || follows(&server).is_some()).await;
-    // As from a client of an older version, which knows no grace period.
+    // As from a client that observes no grace period.
     let news = format!(
         "granted {} 0 {waiter} pushed",
         guards[2].fencing_token().get() + 1
