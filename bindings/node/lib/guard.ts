@@ -1,3 +1,5 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import { checkWork, encode, text } from './arguments'
 import { onAbort, settle } from './calls'
 import { explainIdleTimeout } from './claims'

@@ -1,5 +1,3 @@
-/// <reference lib="esnext.disposable" preserve="true" />
-
 // First, so that a bundle fails with the advice in there.
 import './native'
 
