@@ -138,7 +138,7 @@ fn builder(given: &Options) -> Result<ClientBuilder> {
     }
     it = set(it, given.text("password_file")?, Builder::password_file);
     it = set(it, given.text("label")?, Builder::label);
-    it = set(it, given.duration("wait")?, Builder::wait);
+    it = set(it, given.wait()?, Builder::wait);
     it = set(it, given.duration("ttl")?, Builder::ttl);
     it = set(
         it,

@@ -121,7 +121,8 @@ impl Lock {
         let mode = options.one_of([("shared", shared), ("permits", permits)])?;
         request.renew = renewal(options)?;
         request.mode = mode.unwrap_or(Mode::Exclusive);
-        request.wait = options.duration("wait")?;
+        request.wait = options.wait()?;
+        request.no_limit = client.language.no_limit();
         request.ttl = options.duration("ttl")?;
         request.min_hold = options.duration("at_least")?;
         request.label = options.text("label")?;

@@ -6,6 +6,9 @@ use serde_json::{Map, Value};
 
 use crate::failure::{Failure, Result};
 
+/// JSON has no infinity, so the packages send this number in its place.
+const INFINITY: f64 = 1e308;
+
 /// The host language, which determines how options are spelled and what unit numbers have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -30,6 +33,15 @@ impl Language {
 
     pub(crate) fn number(self, span: Duration) -> f64 {
         span.as_secs_f64() * self.unit().1
+    }
+
+    /// How users ask for a wait without a limit.
+    pub(crate) const fn no_limit(self) -> &'static str {
+        match self {
+            Self::Python => "wait=math.inf",
+            Self::JavaScript => "wait: Infinity",
+            Self::Java => "withWait(ChronoUnit.FOREVER.getDuration())",
+        }
     }
 
     const fn unit(self) -> (&'static str, f64) {
@@ -111,6 +123,14 @@ impl Options {
             Some(_) => return Err(refuse("type")),
         };
         span.map(Some).ok_or_else(|| refuse("invalid"))
+    }
+
+    /// The option `wait`, the only duration that may be infinite.
+    pub(crate) fn wait(&self) -> Result<Option<Duration>> {
+        if self.get("wait").and_then(Value::as_f64) >= Some(INFINITY) {
+            return Ok(Some(Duration::MAX));
+        }
+        self.duration("wait")
     }
 
     pub(crate) fn required_duration(&self, name: &str) -> Result<Duration> {

@@ -70,7 +70,7 @@ impl Schedule {
             retry_failed: options.flag("retry_failed")?.unwrap_or(false),
             record: options.flag("record")?.unwrap_or(false),
             overdue_after: options.duration("overdue_after")?,
-            wait: options.duration("wait")?.unwrap_or_default(),
+            wait: options.wait()?.unwrap_or_default(),
             skip_if_busy: options.flag("skip_if_busy")?.unwrap_or(false),
         };
         Ok((schedule, options))

@@ -62,6 +62,7 @@ export function entries(options: object | undefined, extra: readonly never[]): [
 
 /** Replaces what JSON would drop or turn into `null` with a value that the addon refuses. */
 function plain(key: string, value: unknown): unknown {
+  if (value === Infinity) return 1e308 // which only `wait` accepts
   if (typeof value === 'number') return Number.isFinite(value) ? value : -1
   if (typeof value === 'string' || typeof value === 'boolean') return value
   if (tag(value) === 'Temporal.Duration') return milliseconds(key, value as Temporal.Duration)

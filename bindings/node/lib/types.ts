@@ -65,7 +65,10 @@ export interface CronOptions extends Omit<JobOptions, 'unaligned'> {
 }
 
 export interface CandidateOptions extends LeaseOptions {
-  /** How long to wait for the lock or for an unavailable store. Default: a year. */
+  /**
+   * How long to wait for the lock or for an unavailable store. `Infinity` waits without a limit, as
+   * permits do by default. Other locks give up after about 30 s, or after their TTL if that is longer.
+   */
   wait?: Duration
 }
 

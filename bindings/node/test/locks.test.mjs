@@ -143,7 +143,8 @@ test('bad arguments fail at the call', async (locks) => {
     assert.throws(() => locks.lock('job', options), TypeError)
   }
   for (const options of [
-    ...[-1, NaN, Infinity, 'soon', '5000'].map((wait) => ({ wait })),
+    ...[-1, NaN, -Infinity, 'soon', '5000'].map((wait) => ({ wait })),
+    { ttl: Infinity },
     { ttl: 30 },
     { shared: true, permits: 2 },
     { atMost: 500, progressWithin: 500 },

@@ -25,6 +25,19 @@ test('memoryStore redirects every client until it is closed', async (locks) => {
   )
 })
 
+test("a client's infinite wait applies, also under memoryStore", async () => {
+  const patient = connect(redis, { wait: Infinity })
+  const store = memoryStore()
+  const lock = patient.lock('job')
+  const guard = await lock.acquire()
+  const waiter = lock.run(() => 1)
+  await until(async () => (await store.inspect('job')).waiting)
+  await guard.release()
+  assert.equal(await waiter, 1)
+  await store.close()
+  await patient.close()
+})
+
 test('awaiting a lock or a job throws', async (locks) => {
   await assert.rejects(async () => await locks.lock('a'), /TypeError.*acquire\(\)/)
   await assert.rejects(async () => await locks.oncePer('a', '1h'), /TypeError.*run\(work\)/)

@@ -1,4 +1,5 @@
 import doctest
+import math
 import pickle
 import threading
 import warnings
@@ -121,6 +122,14 @@ class Locks(Case):
         self.assertEqual((type(copy), str(copy)), (Busy, str(raised.exception)))
         self.assertTrue(copy.holder and copy.retryable and copy.hint in copy.__notes__[0])
 
+    def test_an_infinite_wait_overrules_the_clients(self):
+        locks = self.enterContext(leasehold.connect(self.url, prefix=self.id(), wait=0))
+        with ThreadPoolExecutor() as pool:
+            with locks.lock("job"):
+                waiter = pool.submit(locks.lock("job", wait=math.inf).acquire)
+                until(lambda: locks.inspect("job").waiting)
+            waiter.result(TIMEOUT).release()
+
     def test_closing_fails_holders_waiters_and_later_calls(self):
         guard = self.locks.lock("job").acquire()
         with ThreadPoolExecutor() as pool:
@@ -142,7 +151,7 @@ class Misuse(Case):
             (TypeError, {"label": b"x"}),
             *((Invalid, {"wait": it}) for it in (-1, float("nan"), 1e300, "soon", "5000")),
             *((Invalid, {"permits": it}) for it in (0, -1, 2**32 + 1)),
-            (Invalid, {"ttl": 0}),
+            *((Invalid, {"ttl": it}) for it in (0, math.inf)),
             (Invalid, {"label": "\ud800"}),
             (Invalid, {"shared": True, "permits": 2}),
             (Invalid, {"at_most": 1, "progress_within": 1}),

@@ -14,7 +14,7 @@ class SkipIfBusy(Case):
     url = REDIS
 
     def test_a_held_lock_skips_the_call_whatever_the_clients_wait_is(self) -> None:
-        locks = self.enterContext(leasehold.connect(self.url, prefix=self.id()))  # waits a year
+        locks = self.enterContext(leasehold.connect(self.url, prefix=self.id()))  # waits by default
 
         @locks.locked("job/{number}", skip_if_busy=True)
         def double(number: int) -> int:

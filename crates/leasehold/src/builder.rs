@@ -12,7 +12,7 @@ use crate::{
     },
     client::Client,
     connect::{self, Options},
-    driver::{Driver, Host, Settings, acquire::LONGEST_WAIT, telemetry::meter::Meter},
+    driver::{Driver, Host, Settings, telemetry::meter::Meter},
     error::{Error, ErrorKind, Result},
     random::Random,
     request::Defaults,
@@ -26,8 +26,8 @@ use crate::{
 pub struct ClientBuilder {
     prefix: Option<String>,
     password: Option<Password>,
-    pub(crate) wait: Duration,
-    ttl: Option<Duration>,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
     renew: Renew,
     label: String,
     process: Option<u32>,
@@ -62,7 +62,7 @@ impl Default for ClientBuilder {
         Self {
             prefix: None,
             password: None,
-            wait: LONGEST_WAIT,
+            wait: None,
             ttl: None,
             renew: Renew::default(),
             label: String::new(),
@@ -164,10 +164,9 @@ impl ClientBuilder {
     }
 
     /// The acquire timeout of locks that set none with [`with_wait`](crate::Lock::with_wait).
-    /// Default: a year. In a server, keep it shorter than the timeout of its callers. Elections and
-    /// jobs ignore it.
+    /// In a server, keep it shorter than the timeout of its callers. Elections and jobs ignore it.
     pub const fn wait(mut self, limit: Duration) -> Self {
-        self.wait = limit;
+        self.wait = Some(limit);
         self
     }
 
@@ -469,6 +468,7 @@ impl ClientBuilder {
         }
         Ok(Defaults {
             wait: self.wait,
+            jitter: self.random.branch(),
             ttl,
             renew: self.renew,
             label,

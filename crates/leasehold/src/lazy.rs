@@ -21,6 +21,7 @@ use crate::{
     request::LockRequest,
     runtime,
     task::spawn,
+    wait::Wait,
 };
 
 static CLOCK: Clock = Clock::system();
@@ -136,12 +137,15 @@ impl LazyClient {
             return client.acquire(request).await;
         }
         request.validate()?;
-        let wait = request.wait_or(self.0.builder.wait);
-        let deadline = CLOCK.now().after(wait);
-        let client = self.get_within(wait).await?;
-        let mut request = request.clone();
-        request.wait = Some(deadline - CLOCK.now());
-        client.acquire(&request).await
+        let (builder, began) = (&self.0.builder, CLOCK.now());
+        let wait = Wait::chosen(request, request.mode, builder.wait).unwrap_or_else(|| {
+            let ttl = request.ttl.or(builder.ttl).unwrap_or_default();
+            Wait::outlasting(ttl, request, &Random::system())
+        });
+        match self.get_within(wait.limit).await {
+            Ok(client) => client.acquire_after(request, CLOCK.now() - began).await,
+            Err(error) => Err(wait.explain(error, CLOCK.now() - began)),
+        }
     }
 
     /// The timeout of one connection attempt: the builder's, or else the URL's.

@@ -122,6 +122,7 @@ mod shared_guard;
 mod task;
 mod terms;
 mod variables;
+mod wait;
 
 pub use builder::ClientBuilder;
 pub use client::Client;

@@ -15,7 +15,7 @@ use crate::{
 ///
 /// Cheap to clone and to keep. Every acquisition has an owner of its own, so one `Lock` may be used
 /// by any number of tasks at once; it is not re-entrant: a task that acquires twice waits for
-/// itself.
+/// itself, until [its wait](Self::with_wait) ends.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

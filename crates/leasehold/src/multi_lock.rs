@@ -11,6 +11,7 @@ use crate::{
     multi_guard::MultiGuard,
     request::{self, LockRequest},
     terms::{Terms, take, terms, unless_busy},
+    wait::Wait,
 };
 
 /// How long after the end of its wait a multi-lock waits for an answer. The manual promises three
@@ -58,6 +59,15 @@ impl Client {
     ///
     /// Safe: what was acquired is released in the background.
     pub async fn acquire(&self, request: &LockRequest) -> Result<MultiGuard> {
+        self.acquire_after(request, Duration::ZERO).await
+    }
+
+    /// [`acquire`](Self::acquire) for a call that has `spent` some of its wait on connecting.
+    pub(crate) async fn acquire_after(
+        &self,
+        request: &LockRequest,
+        spent: Duration,
+    ) -> Result<MultiGuard> {
         let asks = request.asks(Some(self.defaults()))?;
         if request.leader_value.is_some() && !self.capabilities().notes {
             let store = self.capabilities().name;
@@ -65,14 +75,18 @@ impl Client {
             return Err(Error::new(ErrorKind::Unsupported, reason)
                 .with_hint("see the capability table in docs/choosing-a-backend.md"));
         }
-        let wait = request.wait_or(self.defaults().wait);
+        let wait = Wait::of(request, request.mode, self);
+        let (began, left) = (self.clock().now(), wait.limit.saturating_sub(spent));
+        let explain = |error| wait.explain(error, spent + (self.clock().now() - began));
         let guard = match &asks[..] {
             [ask] if request.confirm_expiry => {
                 let taken = take_for_scheduler(self, ask, request.crash_hold);
                 Guard::new(Box::pin(taken).await?).into()
             }
-            [ask] => take(self, ask, wait).await?.into(),
-            asks => Box::pin(take_all(self, asks, wait)).await?,
+            [ask] => take(self, ask, left).await.map_err(explain)?.into(),
+            asks => Box::pin(take_all(self, asks, left))
+                .await
+                .map_err(explain)?,
         };
         if let Some(value) = &request.leader_value {
             let published = guard.proclaim(value).await;

@@ -22,6 +22,13 @@ impl Random {
         Self(Some(Arc::new(Mutex::new(seed))))
     }
 
+    /// A source whose draws do not move this one's sequence.
+    pub(crate) fn branch(&self) -> Self {
+        self.0.as_ref().map_or_else(Self::system, |state| {
+            Self::seeded(!*state.lock().unwrap_or_else(PoisonError::into_inner))
+        })
+    }
+
     /// 64 random bits.
     ///
     /// # Panics

@@ -5,8 +5,9 @@ use std::time::Duration;
 use leasehold_core::{Label, Mode, Name, NameError, Ttl, lease::Renew};
 
 use crate::{
-    driver::acquire::{LONGEST_WAIT, spec::LockSpec},
+    driver::acquire::spec::LockSpec,
     error::{Error, ErrorKind, Result},
+    random::Random,
 };
 
 pub(crate) const MAX_NAMES: usize = 256;
@@ -43,12 +44,17 @@ pub struct LockRequest {
     /// 24 h, and stores without a minimum hold ignore it.
     #[doc(hidden)] // for the ShedLock provider
     pub crash_hold: Option<Duration>,
+    /// How the caller's language asks for a wait without a limit, for an error's hint.
+    #[doc(hidden)] // for the packages
+    pub no_limit: &'static str,
 }
 
 /// A client's defaults for locks.
 #[derive(Debug)]
 pub(crate) struct Defaults {
-    pub(crate) wait: Duration,
+    pub(crate) wait: Option<Duration>,
+    /// For the default wait.
+    pub(crate) jitter: Random,
     pub(crate) ttl: Ttl,
     pub(crate) renew: Renew,
     pub(crate) label: Label,
@@ -71,6 +77,7 @@ impl LockRequest {
             leader_value: None,
             confirm_expiry: false,
             crash_hold: None,
+            no_limit: "with_wait(Duration::MAX)",
         }
     }
 
@@ -86,15 +93,6 @@ impl LockRequest {
     /// `Invalid` for a bad name or setting, or for settings that cannot be combined.
     pub fn validate(&self) -> Result<()> {
         self.asks(None).map(drop)
-    }
-
-    /// How long to wait. A standby waits as long as the leader lives, whatever the client's default.
-    pub(crate) fn wait_or(&self, default: Duration) -> Duration {
-        let default = match self.leader_value {
-            Some(_) => LONGEST_WAIT,
-            None => default,
-        };
-        self.wait.unwrap_or(default)
     }
 
     /// One validated request per name.

@@ -10,6 +10,7 @@ use crate::{
     error::Result,
     guard::Guard,
     request::LockRequest,
+    wait::Wait,
 };
 
 /// Who asks for a lock, and on what terms.
@@ -32,8 +33,11 @@ impl Terms {
 
     /// Takes the lock, waiting its turn.
     pub(crate) async fn take(&self, mode: Mode) -> Result<Guard> {
-        let wait = self.request.wait.unwrap_or(self.client.defaults().wait);
-        take(&self.client, &self.ask(mode)?, wait).await
+        let (client, ask) = (&self.client, self.ask(mode)?);
+        let wait = Wait::of(&self.request, mode, client);
+        let began = client.clock().now();
+        let taken = take(client, &ask, wait.limit).await;
+        taken.map_err(|error| wait.explain(error, client.clock().now() - began))
     }
 
     /// Takes the lock without waiting; `None` when another holds it.
@@ -91,8 +95,11 @@ macro_rules! terms {
     };
     (settings $kind:ty) => {
         impl $kind {
-            /// How long to wait for a busy lock or an unavailable store. Default: the client's
-            /// setting, which defaults to a year. Elections ignore that setting.
+            /// How long to wait for a busy lock or an unavailable store. `Duration::MAX` waits
+            /// without a limit. Default: the client's setting, which elections ignore.
+            ///
+            /// If neither is set, a lock waits for 30 seconds, or for its TTL if that is longer,
+            /// plus 10 to 20 percent. Semaphores and elections then wait without a limit.
             ///
             /// The client makes at least one attempt, and gives the store a second to respond. A
             /// limit of zero is therefore a non-blocking attempt whose error names the holder.

@@ -239,7 +239,7 @@ impl<C: Cluster> Site<C> {
 }
 
 async fn connect(url: &str) -> Client {
-    let builder = Client::builder().connect_timeout(LONG);
+    let builder = Client::builder().connect_timeout(LONG).wait(Duration::MAX);
     let builder = builder.call_timeout(Duration::from_millis(500));
     builder.connect(url).await.expect("the servers run")
 }

@@ -42,7 +42,9 @@ class Client:
         """Describe a lock. Several names are acquired together, or not at all.
 
         Args:
-            wait: How long to wait for the lock or for an unavailable store. Default: a year.
+            wait: How long to wait for the lock or for an unavailable store. `math.inf` waits
+                without a limit, as permits do by default. Other locks give up after about 30
+                seconds, or after their TTL if that is longer.
             ttl: How long the lock outlives a holder that crashed. Default: 30 s.
             shared: Acquire a read lock. The plain lock of the same name is the write lock.
             permits: Acquire one permit of a semaphore of this size.

@@ -127,5 +127,6 @@ def _plain(value: object) -> object:
     if isinstance(value, timedelta):
         return value.total_seconds()
     if isinstance(value, float) and not math.isfinite(value):
-        return -1  # JSON has no NaN or infinity; this is refused with the same message
+        # JSON has neither infinity nor NaN. Only `wait` accepts 1e308, and no option accepts -1.
+        return 1e308 if value > 0 else -1
     return value if value is None or isinstance(value, int | float | str) else {}

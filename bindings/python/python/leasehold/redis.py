@@ -92,7 +92,7 @@ class Lock:
             raise Invalid("a custom token is not supported: use into_lease() and adopt()")
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         blocks = self.blocking if blocking is None else blocking
-        wait = None if wait is None or wait == float("inf") else max(wait, 0)
+        wait = float("inf") if wait is None else max(wait, 0)
         options = LockOptions(wait=wait if blocks else 0, check_transaction=self._check_transaction)
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout

@@ -9,7 +9,8 @@ use super::{SOON, Store};
 
 /// Timeouts that a busy machine does not exceed, for tests that are not about timeouts.
 pub fn patient() -> ClientBuilder {
-    Client::builder().connect_timeout(SOON).call_timeout(SOON)
+    let builder = Client::builder().wait(Duration::MAX);
+    builder.connect_timeout(SOON).call_timeout(SOON)
 }
 
 /// A client with a handle of its own.

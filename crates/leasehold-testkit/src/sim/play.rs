@@ -57,6 +57,7 @@ async fn perform<S: Stage>(stage: S, setting: Setting, mutant: Option<Mutant>) -
         let client = Client::builder()
             .random(Random::seeded(plan.seed ^ (index as u64) << 32))
             .call_timeout(plan.call_timeout)
+            .wait(Duration::MAX)
             .build(Mutated::new(way, mutant))
             .unwrap();
         scene.clients.push(client);

@@ -22,6 +22,7 @@ mod requests;
 mod shaky;
 mod slow;
 mod telemetry;
+mod waits;
 
 fn client(memory: &Memory) -> Client {
     Client::new(memory.clone()).expect("a runtime is there")

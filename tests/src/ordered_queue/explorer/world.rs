@@ -64,7 +64,7 @@ impl<P: Protocol> World<P> {
     pub fn actor(&self) -> Actor {
         self.connect(|store, number| {
             let builder = Client::builder().random(Random::seeded(number as u64));
-            builder.ttl(TTL).build(store).unwrap()
+            builder.ttl(TTL).wait(Duration::MAX).build(store).unwrap()
         })
     }
 

@@ -84,6 +84,7 @@ impl Quorum {
         let builder = Client::builder()
             .random(random())
             .process(client as u32)
+            .wait(Duration::MAX)
             .ttl(self.max_ttl / 2);
         (builder, Redlock::connect(nodes, settings).await.unwrap())
     }

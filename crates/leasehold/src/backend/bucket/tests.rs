@@ -230,7 +230,8 @@ async fn an_hour_of_holding_and_of_waiting_costs_so_many_requests() {
     assert_eq!(reads, 0);
     assert!((170..=200).contains(&renewals), "{renewals}");
 
-    let waits = tokio::spawn(async move { waiter.lock("a").acquire().await.unwrap() });
+    let lock = waiter.lock("a").with_wait(Duration::MAX);
+    let waits = tokio::spawn(async move { lock.acquire().await.unwrap() });
     sleep(hour).await;
     let (reads, writes) = provider.counted();
     eprintln!("with a waiter: {reads} reads, {writes} writes");

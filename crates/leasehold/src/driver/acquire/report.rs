@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use leasehold_core::{Attempt, Holder, Instant, Owner, acquisition::Stop};
+use leasehold_core::{Attempt, Holder, HolderKind, Instant, Owner, acquisition::Stop};
 
 use super::{Acquiring, LONG, responses::ErrorContext};
 use crate::{
@@ -91,7 +91,19 @@ impl Acquiring<'_> {
                 "this client holds the lock: if this call is nested in the holder, pass the \
                  guard down, because locks are not reentrant; otherwise increase the wait",
             ),
+            Blocker::Other if error.holder().is_some_and(|it| self.is_own_process(it)) => error
+                .with_hint(
+                    "wait longer, unless this call is nested in the holder: this process holds \
+                     the lock, and locks are not reentrant",
+                ),
             Blocker::Other => error,
         }
+    }
+
+    /// Whether `holder` names this process, through any of its clients.
+    fn is_own_process(&self, holder: &Holder) -> bool {
+        let own = &self.caller.owner;
+        let is_own = |it: Owner| it.pid() == own.pid() && it.host() == own.host();
+        holder.kind == HolderKind::Held && holder.owner().is_some_and(is_own)
     }
 }

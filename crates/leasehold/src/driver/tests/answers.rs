@@ -263,7 +263,8 @@ async fn a_waiter_outlasts_the_denials_of_a_rotation_but_not_a_revocation() {
         let guard = good.lock("job").acquire().await.expect("free");
         (0..answers).for_each(|_| shaky.plan(Call::Acquire, InjectedFault::Good));
         (0..denials).for_each(|_| shaky.plan(Call::Acquire, InjectedFault::Denied));
-        let waiter = tokio::spawn(async move { bad.lock("job").acquire().await.map(drop) });
+        let lock = bad.lock("job").with_wait(Duration::MAX);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
         tokio::time::sleep(Duration::from_secs(40)).await;
         assert_eq!(waiter.is_finished(), !is_served);
         guard.release().await.expect("held");

@@ -19,7 +19,7 @@ async fn refuse(calls: u32, span: Duration) -> (usize, usize, Duration) {
     let (mut guards, mut waiters) = (Vec::new(), JoinSet::new());
     for name in 0..20 {
         guards.push(holder.lock(name.to_string()).acquire().await.unwrap());
-        let lock = client.lock(name.to_string());
+        let lock = client.lock(name.to_string()).with_wait(Duration::MAX);
         waiters.spawn(async move { lock.acquire().await.map(drop) });
         sleep(SECOND / 7).await;
     }

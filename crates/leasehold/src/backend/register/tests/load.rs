@@ -270,7 +270,8 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
         scene.mode = mode;
         let stall = async {
             sleep(scene.wait).await;
-            let guard = scene.sql.client(99).lock("x").acquire().await.unwrap();
+            let lock = scene.sql.client(99).lock("x").with_wait(Duration::MAX);
+            let guard = lock.acquire().await.unwrap();
             sleep(3 * scene.wait).await;
             guard.release().await.unwrap();
             Instant::now()

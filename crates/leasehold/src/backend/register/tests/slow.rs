@@ -276,7 +276,7 @@ async fn heartbeats_of_waiters_do_not_starve_the_holder_on_a_slow_store() {
         let lock = |it: u64| remote.client(seed * 4 + it).lock("x").with_ttl(60 * SECOND);
         let guard = lock(0).acquire().await.unwrap();
         let mut waiters = tokio::task::JoinSet::new();
-        for lock in [1, 2, 3].map(lock) {
+        for lock in [1, 2, 3].map(|it| lock(it).with_wait(Duration::MAX)) {
             waiters.spawn(async move { lock.acquire().await?.release().await });
         }
         sleep(SECOND).await;

@@ -29,7 +29,11 @@ public final class LeaseholdLock {
     return request.names();
   }
 
-  /** Sets how long to wait for the lock or for an unavailable store. The default is a year. */
+  /**
+   * Sets how long to wait for the lock or for an unavailable store. {@code
+   * ChronoUnit.FOREVER.getDuration()} waits without a limit, as permits do by default. Other locks
+   * give up after about 30 seconds, or after their TTL if that is longer.
+   */
   public LeaseholdLock withWait(Duration wait) {
     return with("wait", wait);
   }

@@ -44,8 +44,11 @@ public @interface WithLock {
    */
   String[] names() default {};
 
-  /** {@return how long to wait for the lock, such as {@code 5s}; {@code 0s} makes one attempt} */
-  String waitFor() default "${leasehold.default-wait:30s}";
+  /**
+   * {@return how long to wait for the lock, such as {@code 5s}; by default the client's wait}
+   * {@code 0s} makes one attempt, and {@code 365d} is the longest wait.
+   */
+  String waitFor() default "${leasehold.default-wait:}";
 
   /** {@return how long the lock outlives a crashed holder; by default the client's TTL} */
   String ttl() default "";

@@ -22,8 +22,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param passwordFile File that has the password. It is read for each new connection.
  * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s, or 60 s in
  *     a bucket.
- * @param defaultWait How long to wait for a lock or for an unavailable store. The default is a
- *     year, and 30 s for an annotated method.
+ * @param defaultWait How long to wait for a lock or for an unavailable store. The default is about
+ *     30 s, or the TTL if that is longer.
  * @param defaultLabel Label that identifies this application's locks in the CLI and the dashboard.
  * @param connectTimeout Time limit for connecting. The default is 5 s.
  * @param callTimeout Time limit for one request. The default is 5 s.
