@@ -36,6 +36,11 @@ struct FencingRedis;
 #[doc = include_str!("../../docs/rust.md")]
 struct RustGuide;
 
+/// Tries that would run work without its lock must not compile.
+#[cfg(doctest)]
+#[doc = include_str!("tries.md")]
+struct Tries;
+
 /// The examples of the page on scheduled jobs.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/scheduled-jobs.md")]

@@ -7,7 +7,7 @@ use leasehold::{
     Client, Guard,
     fence::{Fence, redis::Redis},
 };
-use leasehold_testkit::conformance::client::patient;
+use leasehold_testkit::{UnlessBusy, conformance::client::patient};
 use redis::aio::MultiplexedConnection;
 use tokio::task::JoinSet;
 
@@ -41,7 +41,13 @@ async fn make(client: &Client, call: &str, size: usize) -> Result<usize> {
         "mutex" => release(client.lock(NAME).acquire().await?).await,
         "read" => release(client.rw_lock(NAME).read().await?).await,
         "permit" => release(client.semaphore(NAME, PERMITS).acquire().await?).await,
-        "try" => Ok(client.lock(NAME).try_acquire().await?.is_none().into()),
+        "try" => Ok(client
+            .lock(NAME)
+            .try_acquire()
+            .await
+            .unless_busy()?
+            .is_none()
+            .into()),
         "pair" | "multi" => {
             let count = if call == "pair" { 2 } else { size };
             let guard = client.lock_all((0..count).map(own)).acquire().await?;

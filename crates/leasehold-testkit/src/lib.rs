@@ -27,6 +27,8 @@ pub mod servers;
 pub mod sim;
 pub mod spec;
 
+mod busy;
 mod listing;
 
+pub use busy::UnlessBusy;
 pub use listing::scan_all;

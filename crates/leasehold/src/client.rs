@@ -47,7 +47,7 @@ use crate::{
 /// let client = leasehold::Client::connect("memory:").await?; // once, for the whole program
 /// let (one, another) = (client.clone(), client);
 /// let guard = one.lock("job").acquire().await?;
-/// assert!(another.lock("job").try_acquire().await?.is_none());
+/// assert!(another.lock("job").try_acquire().await.is_err());
 /// guard.release().await?;
 /// # Ok(())
 /// # }

@@ -16,7 +16,7 @@ use crate::{
     guard::Guard,
     request,
     run::{self, Hold, RunError},
-    terms::{Terms, terms, unless_busy},
+    terms::{Terms, terms},
 };
 
 /// An election by name: of all who campaign, one leads until it resigns, dies or is cut off.
@@ -139,7 +139,7 @@ impl Election {
         Ok(Leadership { guard })
     }
 
-    /// Becomes leader if there is no leader and no other candidate; `None` if not.
+    /// Becomes leader if there is no leader and no other candidate.
     ///
     /// # Errors
     ///
@@ -148,8 +148,8 @@ impl Election {
     /// # Cancel safety
     ///
     /// As [`campaign`](Self::campaign).
-    pub async fn try_campaign(&self, value: impl Into<String>) -> Result<Option<Leadership>> {
-        unless_busy(self.clone().with_wait(Duration::ZERO).campaign(value).await)
+    pub async fn try_campaign(&self, value: impl Into<String>) -> Result<Leadership> {
+        self.clone().with_wait(Duration::ZERO).campaign(value).await
     }
 
     /// Who leads at this moment; `None` when nobody does.

@@ -227,6 +227,7 @@ impl fmt::Debug for LazyClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::terms::UnlessBusy;
 
     /// Each connection to `memory:` is a separate store.
     #[tokio::test]
@@ -237,8 +238,8 @@ mod tests {
         let guard = one.unwrap().lock("job").acquire().await.unwrap();
         let lock = other.unwrap().lock("job");
         drop(first);
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(lock.try_acquire().await.unless_busy().unwrap().is_none());
         guard.release().await.unwrap();
-        assert!(lock.try_acquire().await.unwrap().is_some());
+        assert!(lock.try_acquire().await.unless_busy().unwrap().is_some());
     }
 }

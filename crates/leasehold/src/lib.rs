@@ -34,6 +34,7 @@
 //! | when a scheduled job last ran, and its result | [`OncePer::with_record`], [`Client::jobs`] |
 //! | a lock type chosen at run time | [`LockRequest`] |
 //! | a guard instead of a closure | [`Lock::acquire`] |
+//! | to skip work while its lock is busy | [`Lock::try_run_fallible`] |
 //! | to start before the store is up | [`LazyClient`] |
 //! | a synchronous API | the feature `blocking` |
 //!

@@ -8,7 +8,7 @@ use crate::{
     guard::Guard,
     jobs::{OncePer, Timing},
     run::{self, RunError},
-    terms::{Terms, terms},
+    terms::{Terms, UnlessBusy, terms},
 };
 
 /// A named mutex and its settings. Acquiring it returns a [`Guard`].
@@ -59,9 +59,9 @@ impl Lock {
     /// # async fn main() -> leasehold::Result<()> {
     /// # let client = leasehold::Client::connect("memory:").await?;
     /// let job = client.lock("nightly").with_min_hold(std::time::Duration::from_secs(60));
-    /// let guard = job.try_acquire().await?.expect("free");
+    /// let guard = job.try_acquire().await?;
     /// guard.release().await?; // the job took a millisecond
-    /// assert!(job.try_acquire().await?.is_none()); // a host that is late does not run it again
+    /// assert!(job.try_acquire().await.is_err()); // a host that is late does not run it again
     /// # Ok(())
     /// # }
     /// ```
@@ -126,6 +126,56 @@ impl Lock {
         run::flatten(self.run(work).await)
     }
 
+    /// [`run`](Self::run) without waiting. If the lock has a holder or waiters, it skips the work
+    /// and returns `None`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// # let client = leasehold::Client::connect("memory:").await?;
+    /// match client.lock("sync").try_run(async |_guard| 3 + 4).await? {
+    ///     Some(total) => println!("the total is {total}"),
+    ///     None => println!("another host does it"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run). An outage of the store is [`RunError::NotAcquired`], and no skip.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn try_run<T, F>(&self, work: F) -> Result<Option<T>, RunError<T>>
+    where
+        F: AsyncFnOnce(&Guard) -> T,
+    {
+        let taken = self.try_acquire().await.unless_busy();
+        match taken.map_err(RunError::NotAcquired)? {
+            Some(guard) => guard.run(work).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// [`try_run`](Self::try_run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`run_fallible`](Self::run_fallible). A `Busy` that the work returns stays an error.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn try_run_fallible<T, E, F>(&self, work: F) -> Result<Option<T>, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Guard) -> Result<T, E>,
+    {
+        run::flatten_skippable(self.try_run(work).await.map(Option::transpose))
+    }
+
     /// This lock as a job that runs on one host per `period`. [`OncePer`] has an example, and
     /// explains how the hosts' calls must be timed.
     pub fn once_per(&self, period: Duration) -> OncePer {
@@ -186,10 +236,10 @@ impl Lock {
         self.terms.take(Mode::Exclusive).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it; `None` if not. A busy lock is not
-    /// an error.
+    /// Acquires the lock if it is free and nobody waits for it. To skip work while the lock is busy,
+    /// [`try_run`](Self::try_run) is more convenient.
     ///
-    /// Keep the guard in a variable: `try_acquire().await?.is_some()` releases the lock at once.
+    /// Keep the guard in a variable: `try_acquire().await.is_ok()` releases the lock at once.
     ///
     /// If this client has just dropped a guard of the same name, the call first waits for up to a
     /// second for that release. After an outage, it can wait as long for an unconfirmed release.
@@ -198,9 +248,10 @@ impl Lock {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> leasehold::Result<()> {
     /// # let client = leasehold::Client::connect("memory:").await?;
-    /// match client.lock("nightly").try_acquire().await? {
-    ///     Some(guard) => guard.release().await?,
-    ///     None => println!("another host does it"),
+    /// match client.lock("nightly").try_acquire().await {
+    ///     Ok(guard) => guard.release().await?,
+    ///     Err(error) if error.kind().is_busy() => println!("another host does it"),
+    ///     Err(error) => return Err(error),
     /// }
     /// # Ok(())
     /// # }
@@ -208,13 +259,14 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire); `Unavailable` or `Ambiguous` when the store is unavailable,
-    /// without a retry.
+    /// One that [`is_busy`](crate::ErrorKind::is_busy) if the lock has a holder or waiters.
+    /// Otherwise as [`acquire`](Self::acquire); `Unavailable` or `Ambiguous` when the store is
+    /// unavailable, without a retry.
     ///
     /// # Cancel safety
     ///
     /// As [`acquire`](Self::acquire).
-    pub async fn try_acquire(&self) -> Result<Option<Guard>> {
+    pub async fn try_acquire(&self) -> Result<Guard> {
         self.terms.try_to_take(Mode::Exclusive).await
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     guard::Guard,
     multi_guard::MultiGuard,
     request::{self, LockRequest},
-    terms::{Terms, take, terms, unless_busy},
+    terms::{Terms, take, terms},
     wait::Wait,
 };
 
@@ -126,17 +126,16 @@ impl MultiLock {
         self.terms.client.acquire(&self.terms.request).await
     }
 
-    /// Acquires all locks if they are free and nobody waits for them; `None` if not, and then none
-    /// is held.
+    /// Acquires all locks if they are free and nobody waits for them.
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire).
+    /// As [`Lock::try_acquire`](crate::Lock::try_acquire) and [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
     ///
     /// As [`acquire`](Self::acquire).
-    pub async fn try_acquire(&self) -> Result<Option<MultiGuard>> {
+    pub async fn try_acquire(&self) -> Result<MultiGuard> {
         let Terms { client, request } = &self.terms;
         let asks = request.asks(Some(client.defaults()))?;
         let shared = &client.driver().shared;
@@ -147,10 +146,14 @@ impl MultiLock {
             taken = take_at_once(client, &asks).await;
         }
         match taken {
-            Err(error) if error.kind() == ErrorKind::Unsupported => unless_busy(
-                take_in_turn(&WaitBudget::new(client, &asks, Duration::ZERO), &asks).await,
-            ),
-            taken => unless_busy(taken).map(|it| it?.ok()),
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                take_in_turn(&WaitBudget::new(client, &asks, Duration::ZERO), &asks).await
+            }
+            taken => taken?.map_err(|busy| {
+                Error::busy(Duration::ZERO, None)
+                    .with_lock_name(asks[busy].name.as_str())
+                    .with_store(shared.settings.store.as_ref())
+            }),
         }
     }
 }

@@ -53,9 +53,9 @@ pub(crate) fn flatten<T, E: From<Error>>(
     }
 }
 
-/// [`flatten`] for a job, which may have been skipped.
+/// [`flatten`] for work that may have been skipped.
 #[allow(clippy::type_complexity, reason = "that of `OncePer::run`")]
-pub(crate) fn flatten_job<T, E: From<Error>>(
+pub(crate) fn flatten_skippable<T, E: From<Error>>(
     outcome: Result<Result<Option<T>, E>, RunError<Result<T, E>>>,
 ) -> Result<Option<T>, E> {
     outcome.unwrap_or_else(|error| flatten(Err(error)).map(Some))

@@ -25,7 +25,7 @@ use crate::{
 /// # let client = leasehold::Client::connect("memory:").await?;
 /// let catalogue = client.rw_lock("catalogue");
 /// let (one, another) = (catalogue.read().await?, catalogue.read().await?);
-/// assert!(catalogue.try_write().await?.is_none());
+/// assert!(catalogue.try_write().await.is_err());
 /// one.release().await?;
 /// another.release().await?;
 /// catalogue.write().await?.run(async |guard| println!("term {}", guard.fencing_token())).await?;
@@ -62,7 +62,7 @@ impl RwLock {
         self.terms.take(Mode::Read).await
     }
 
-    /// Acquires the lock to read if no writer holds it or waits for it; `None` if not.
+    /// Acquires the lock to read if no writer holds it or waits for it.
     ///
     /// # Errors
     ///
@@ -71,7 +71,7 @@ impl RwLock {
     /// # Cancel safety
     ///
     /// As [`Lock::acquire`](crate::Lock::acquire).
-    pub async fn try_read(&self) -> Result<Option<Guard>> {
+    pub async fn try_read(&self) -> Result<Guard> {
         self.terms.try_to_take(Mode::Read).await
     }
 
@@ -88,7 +88,7 @@ impl RwLock {
         self.terms.take(Mode::Exclusive).await
     }
 
-    /// Acquires the lock to write if nobody holds it or waits for it; `None` if not.
+    /// Acquires the lock to write if nobody holds it or waits for it.
     ///
     /// # Errors
     ///
@@ -97,7 +97,7 @@ impl RwLock {
     /// # Cancel safety
     ///
     /// As [`Lock::acquire`](crate::Lock::acquire).
-    pub async fn try_write(&self) -> Result<Option<Guard>> {
+    pub async fn try_write(&self) -> Result<Guard> {
         self.terms.try_to_take(Mode::Exclusive).await
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 /// # async fn transcode() {}
 /// let encoders = client.semaphore("encoders", 2);
 /// let (one, another) = (encoders.acquire().await?, encoders.acquire().await?);
-/// assert!(encoders.try_acquire().await?.is_none());
+/// assert!(encoders.try_acquire().await.is_err());
 /// one.run(async |_| transcode().await).await?; // and gives the permit back
 /// another.release().await?;
 /// # Ok(())
@@ -68,7 +68,7 @@ impl Semaphore {
         self.acquire_many(1).await
     }
 
-    /// Acquires one permit if one is free and nobody waits; `None` if not.
+    /// Acquires one permit if one is free and nobody waits.
     ///
     /// # Errors
     ///
@@ -77,7 +77,7 @@ impl Semaphore {
     /// # Cancel safety
     ///
     /// As [`Lock::acquire`](crate::Lock::acquire).
-    pub async fn try_acquire(&self) -> Result<Option<Guard>> {
+    pub async fn try_acquire(&self) -> Result<Guard> {
         self.try_acquire_many(1).await
     }
 
@@ -90,7 +90,7 @@ impl Semaphore {
     /// # let client = leasehold::Client::connect("memory:").await?;
     /// let gigabytes = client.semaphore("memory of host 7", 64);
     /// let large = gigabytes.acquire_many(48).await?;
-    /// assert!(gigabytes.try_acquire_many(20).await?.is_none());
+    /// assert!(gigabytes.try_acquire_many(20).await.is_err());
     /// # large.release().await
     /// # }
     /// ```
@@ -106,16 +106,16 @@ impl Semaphore {
         self.terms.take(self.mode(count)?).await
     }
 
-    /// Acquires `count` permits at once if they are free and nobody waits; `None` if not.
+    /// Acquires `count` permits at once if they are free and nobody waits.
     ///
     /// # Errors
     ///
-    /// As [`acquire_many`](Self::acquire_many).
+    /// As [`try_acquire`](Self::try_acquire) and [`acquire_many`](Self::acquire_many).
     ///
     /// # Cancel safety
     ///
     /// As [`Lock::acquire`](crate::Lock::acquire).
-    pub async fn try_acquire_many(&self, count: u32) -> Result<Option<Guard>> {
+    pub async fn try_acquire_many(&self, count: u32) -> Result<Guard> {
         self.terms.try_to_take(self.mode(count)?).await
     }
 

@@ -40,9 +40,9 @@ impl Terms {
         taken.map_err(|error| wait.explain(error, client.clock().now() - began))
     }
 
-    /// Takes the lock without waiting; `None` when another holds it.
-    pub(crate) async fn try_to_take(&self, mode: Mode) -> Result<Option<Guard>> {
-        unless_busy(take(&self.client, &self.ask(mode)?, Duration::ZERO).await)
+    /// Takes the lock without waiting.
+    pub(crate) async fn try_to_take(&self, mode: Mode) -> Result<Guard> {
+        take(&self.client, &self.ask(mode)?, Duration::ZERO).await
     }
 
     /// Checks what was asked for, before anything is sent.
@@ -59,11 +59,18 @@ pub(crate) async fn take(client: &Client, ask: &LockSpec, wait: Duration) -> Res
     ))
 }
 
-/// That another holds what was only tried is no error.
-pub(crate) fn unless_busy<T>(taken: Result<T>) -> Result<Option<T>> {
-    match taken {
-        Err(error) if error.kind().is_busy() => Ok(None),
-        taken => taken.map(Some),
+/// Tells a busy lock from the other errors of an attempt. It is not public, because an
+/// `Option<Guard>` is too easily tested and dropped.
+pub(crate) trait UnlessBusy<T> {
+    fn unless_busy(self) -> Result<Option<T>>;
+}
+
+impl<T> UnlessBusy<T> for Result<T> {
+    fn unless_busy(self) -> Result<Option<T>> {
+        match self {
+            Err(error) if error.kind().is_busy() => Ok(None),
+            taken => taken.map(Some),
+        }
     }
 }
 
@@ -102,7 +109,7 @@ macro_rules! terms {
             /// plus 10 to 20 percent. Semaphores and elections then wait without a limit.
             ///
             /// The client makes at least one attempt, and gives the store a second to respond. A
-            /// limit of zero is therefore a non-blocking attempt whose error names the holder.
+            /// limit of zero is therefore a non-blocking attempt.
             ///
             /// With any other limit, the call returns within 3 seconds of its end, or within 4 if
             /// the lock has a minimum hold. That does not cover a first call that still has to

@@ -4,6 +4,7 @@ use std::{fmt::Display, time::Duration};
 
 use anyhow::{Context, Result};
 use leasehold::{Client, ClientBuilder, FencingToken, Guard, Lock};
+use leasehold_testkit::UnlessBusy;
 use tokio::time::{sleep, timeout};
 
 /// Only a step that has gone wrong takes this long.
@@ -38,7 +39,7 @@ pub(crate) async fn acquire(action: &str, lock: &Lock) -> Result<Guard> {
 
 /// Makes a non-blocking attempt, and shows the store's answer.
 pub(crate) async fn try_acquire(action: &str, lock: &Lock) -> Result<Option<Guard>> {
-    let guard = retry(|| lock.try_acquire()).await?;
+    let guard = retry(|| async { lock.try_acquire().await.unless_busy() }).await?;
     show(action, guard.as_ref().map_or("busy".into(), granted));
     Ok(guard)
 }

@@ -29,7 +29,7 @@ use std::{
 };
 
 use leasehold::{Client, Error, Guard, blocking};
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{UnlessBusy, servers::RedisServer};
 use leasehold_tests::work::Api;
 
 #[tokio::main(worker_threads = 2)]
@@ -176,7 +176,7 @@ fn unwind(url: &str) -> Result<(), Error> {
 }
 
 async fn attempt(client: &Client, name: &str) -> Result<(), Error> {
-    match client.lock(name).try_acquire().await? {
+    match client.lock(name).try_acquire().await.unless_busy()? {
         Some(guard) => {
             say(&format!("granted {}", guard.fencing_token()));
             guard.release().await

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, backend::memory::Memory};
+use leasehold_testkit::UnlessBusy;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 
 #[tokio::test(start_paused = true)]
@@ -17,7 +18,7 @@ async fn a_million_invoices_are_one_series() {
     for invoice in 0..20 {
         let lock = client.lock(format!("invoices/{invoice}"));
         let guard = lock.acquire().await.expect("free");
-        let busy = lock.try_acquire().await.expect("answered");
+        let busy = lock.try_acquire().await.unless_busy().expect("answered");
         assert!(busy.is_none());
         tokio::time::sleep(Duration::from_secs(2)).await;
         guard.release().await.expect("held");

@@ -1,7 +1,7 @@
 //! Locks in a bucket of a server with the API of S3.
 
 use leasehold::{Client, ErrorKind, backend::bucket::Config};
-use leasehold_testkit::servers::refusing_address;
+use leasehold_testkit::{UnlessBusy, servers::refusing_address};
 use leasehold_tests::topology::shared::s3;
 use object_store::ObjectStoreExt;
 use tokio::time::Instant;
@@ -73,14 +73,11 @@ async fn a_client_that_saw_the_holder_does_not_take_a_deleted_or_restored_object
         cycle(&lock).await;
         let backup = objects.get(&path).await.unwrap().bytes().await.unwrap();
         let _guard = lock.acquire().await.unwrap();
-        assert!(rival.lock(name).try_acquire().await.unwrap().is_none());
+        assert!(rival.lock(name).try_acquire().await.was_busy());
         match name {
             "deleted" => objects.delete(&path).await.unwrap(),
             _ => drop(objects.put(&path, backup.into()).await.unwrap()),
         }
-        assert!(
-            rival.lock(name).try_acquire().await.unwrap().is_none(),
-            "{name}"
-        );
+        assert!(rival.lock(name).try_acquire().await.was_busy(), "{name}");
     }
 }

@@ -1,6 +1,6 @@
 //! A name that was copied from another program's key, and so repeats the store's prefix.
 
-use leasehold_testkit::{deployments::Kind, on_deployments};
+use leasehold_testkit::{UnlessBusy, deployments::Kind, on_deployments};
 
 use crate::common::{SOON, connect, cycle, logger};
 
@@ -29,7 +29,7 @@ async fn run(kind: Kind) {
     let _plain = client.lock("/a").acquire().await.unwrap();
     cycle(&client.lock(format!("{prefix}mith"))).await;
     assert_eq!(warnings(), 0, "{}", log());
-    assert!(client.lock(&name).try_acquire().await.unwrap().is_some());
+    assert!(client.lock(&name).try_acquire().await.was_granted());
     cycle(&client.lock(format!("{prefix}/b"))).await;
     assert_eq!(warnings(), 1, "{}", log());
     // On ZooKeeper, the name without its prefix is `a`, not `/a`.

@@ -10,7 +10,7 @@ use leasehold::{
         redis::{self, Redis, Replicas},
     },
 };
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{UnlessBusy, servers::RedisServer};
 use leasehold_tests::topology::shared;
 
 use crate::common::{SOON, assert_error, cycle, patient, until};
@@ -61,7 +61,12 @@ async fn redis_disconnects_after_the_idle_timeout() {
 async fn redis_without_a_replica_grants_nothing_if_one_is_required() {
     let server = RedisServer::start();
     let client = redis_client(redis_config(&server).with_replicas(Replicas::Require(1))).await;
-    let error = client.lock("a").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("a")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_error(&error, ErrorKind::Ambiguous, "0 of 1 replicas");
 }
 
@@ -72,7 +77,11 @@ async fn mysql_without_semi_sync_grants_nothing_if_it_is_required() {
         let config = config.with_connect_timeout(SOON).with_call_timeout(SOON);
         let store = Mysql::connect(config.with_semi_sync_required(is_required)).await;
         let client = patient().build(store.unwrap()).unwrap();
-        client.lock("setters/semi-sync").try_acquire().await
+        client
+            .lock("setters/semi-sync")
+            .try_acquire()
+            .await
+            .unless_busy()
     };
     let error = attempt(true).await.unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, "not semi-synchronous");

@@ -1,6 +1,9 @@
 //! The command on several nodes that vote: what each says, and what it adds up to.
 
-use leasehold_testkit::servers::{Data, RedisServer};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{Data, RedisServer},
+};
 
 use super::{
     kit::{Said, Store, wait_until},
@@ -211,7 +214,12 @@ fn the_error_of_a_missing_majority_names_the_holder_without_its_owner() {
     nodes.0[2].pause();
     let mut error = String::new();
     wait_until("the last node answers in time", || {
-        error = client.lock("j").try_acquire().unwrap_err().to_string();
+        error = client
+            .lock("j")
+            .try_acquire()
+            .unless_busy()
+            .unwrap_err()
+            .to_string();
         error.contains("held by")
     });
     assert!(error.contains("held by process "), "{error}");

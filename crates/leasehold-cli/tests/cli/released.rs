@@ -84,7 +84,7 @@ fn the_previous_release_respects_and_adopts_a_lock_on_a_reused_etcd_key() {
     assert_eq!(code(&format!("renew {lease}")), 0);
     assert_eq!(code(&format!("release {lease}")), 0);
     // Repeating the release does not touch the next holder.
-    let next = client.lock("job").try_acquire().unwrap().unwrap();
+    let next = client.lock("job").try_acquire().unwrap();
     assert_ne!(code(&format!("release {lease}")), 0);
     next.release().unwrap();
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, backend::health::Verdict};
+use leasehold_testkit::UnlessBusy;
 
 use self::service::Service;
 use crate::harness::{Deployment, block_on};
@@ -89,7 +90,9 @@ fn a_rejected_write_names_its_cause_and_is_not_hammered() {
     ] {
         service.state().rejection = Some((status, code));
         service.state().writes = 0;
-        let error = block_on(client.lock(name).try_acquire()).unwrap_err();
+        let error = block_on(client.lock(name).try_acquire())
+            .unless_busy()
+            .unwrap_err();
         let writes = service.state().writes;
         let is_named =
             error.to_string().contains(code) && error.hint().is_some_and(|it| it.contains(hint));

@@ -15,6 +15,7 @@ use super::{
     BRIEF, Peer, SHORT, SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
+use crate::UnlessBusy;
 
 /// A lock is acquired, held, and free after its release.
 pub async fn a_lock_is_acquired_and_released(store: &Store) {
@@ -37,18 +38,13 @@ pub async fn a_lock_is_acquired_and_released(store: &Store) {
 /// A try at a held name answers none, with any number of clients, and leaves nothing.
 pub async fn a_try_at_a_held_lock_is_none(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
-    let guard = one
-        .lock("tried")
-        .try_acquire()
-        .await
-        .unwrap()
-        .expect("it is free");
+    let guard = one.lock("tried").try_acquire().await.expect("it is free");
     for client in [&one, &two] {
-        assert!(client.lock("tried").try_acquire().await.unwrap().is_none());
+        assert!(client.lock("tried").try_acquire().await.was_busy());
     }
     assert!(one.inspect("tried").await.unwrap().waiters.is_empty());
     guard.release().await.unwrap();
-    assert!(two.lock("tried").try_acquire().await.unwrap().is_some());
+    assert!(two.lock("tried").try_acquire().await.was_granted());
 }
 
 /// A waiter whose time is up is told so, and by whom the lock is held, and leaves the queue.
@@ -141,10 +137,7 @@ pub async fn b35_one_lock_value_is_as_many_owners_as_acquisitions(store: &Store)
     let client = client(store).await;
     let lock = client.lock("one value");
     let first = lock.acquire().await.unwrap();
-    assert!(
-        lock.try_acquire().await.unwrap().is_none(),
-        "not re-entrant"
-    );
+    assert!(lock.try_acquire().await.was_busy(), "not re-entrant");
     let waiter = tokio::spawn({
         let lock = lock.clone();
         async move { lock.acquire().await.unwrap() }
@@ -179,7 +172,12 @@ pub async fn b03_what_is_out_of_range_is_refused(store: &Store) {
         );
     }
     for name in ["", "a\nb", "~slot", "}~queue:a", &"x".repeat(513)] {
-        let error = client.lock(name).try_acquire().await.unwrap_err();
+        let error = client
+            .lock(name)
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{name:?}");
     }
     assert!(client.list("").await.unwrap().is_empty());

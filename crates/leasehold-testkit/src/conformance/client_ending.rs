@@ -9,7 +9,7 @@ use super::{
     LONG, SHORT, SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
-use crate::sim::cancel::drop_after;
+use crate::{UnlessBusy, sim::cancel::drop_after};
 
 /// How many polls an acquisition or a release takes at most before it only waits.
 const POLLS: u32 = 16;
@@ -67,7 +67,7 @@ pub async fn b26_a_dropped_guard_releases(store: &Store) {
     guard.check().unwrap();
     sleep(Duration::from_millis(50)).await;
     assert!(
-        two.lock("dropped").try_acquire().await.unwrap().is_none(),
+        two.lock("dropped").try_acquire().await.was_busy(),
         "it lives on"
     );
     drop(guard);
@@ -106,7 +106,12 @@ pub async fn a_shutdown_releases_everything(store: &Store) {
     one.shutdown(SOON).await.unwrap();
     assert_eq!(guard.check().unwrap_err().kind(), ErrorKind::Lost);
     timeout(SOON, guard.lost()).await.expect("told");
-    let refused = one.lock("shut").try_acquire().await.unwrap_err();
+    let refused = one
+        .lock("shut")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unavailable);
     let stopped = timeout(SOON, waiter)
         .await
@@ -135,7 +140,7 @@ pub async fn a_lease_is_handed_over_as_text(store: &Store) {
     let lease: Lease = text.parse().unwrap();
     let guard = two.adopt(lease.clone()).await.unwrap();
     assert_eq!((guard.fencing_token(), guard.owner()), (token, &owner));
-    assert!(two.lock("handed").try_acquire().await.unwrap().is_none());
+    assert!(two.lock("handed").try_acquire().await.was_busy());
     guard.release().await.unwrap();
     nothing_left(&two, "handed").await;
     let error = two.adopt(lease).await.unwrap_err();
@@ -269,7 +274,7 @@ pub async fn a_minimum_hold_outlasts_the_release(store: &Store) {
     let begun = Instant::now();
     lock.acquire().await.unwrap().release().await.unwrap();
     if begun.elapsed() < span / 2 {
-        assert!(two.lock("cron").try_acquire().await.unwrap().is_none());
+        assert!(two.lock("cron").try_acquire().await.was_busy());
     }
     drop(one);
     take(&two, "cron").await.release().await.unwrap();

@@ -8,6 +8,7 @@ use super::{
     SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
+use crate::UnlessBusy;
 
 /// Readers share; a writer is the exclusive lock of that name.
 pub async fn readers_share_and_writers_do_not(store: &Store) {
@@ -23,8 +24,8 @@ pub async fn readers_share_and_writers_do_not(store: &Store) {
     let readers = (lock.read().await.unwrap(), other.read().await.unwrap());
     let tokens = (readers.0.fencing_token(), readers.1.fencing_token());
     assert!(super::share(one.capabilities(), tokens.0, tokens.1));
-    assert!(lock.try_write().await.unwrap().is_none());
-    assert!(one.lock("book").try_acquire().await.unwrap().is_none());
+    assert!(lock.try_write().await.was_busy());
+    assert!(one.lock("book").try_acquire().await.was_busy());
     let error = lock
         .clone()
         .with_wait(super::BRIEF)
@@ -35,7 +36,7 @@ pub async fn readers_share_and_writers_do_not(store: &Store) {
     readers.0.release().await.unwrap();
     readers.1.release().await.unwrap();
     let writer = lock.write().await.unwrap();
-    assert!(other.try_read().await.unwrap().is_none());
+    assert!(other.try_read().await.was_busy());
     writer.release().await.unwrap();
     nothing_left(&one, "book").await;
 }
@@ -53,8 +54,13 @@ pub async fn permits_are_counted(store: &Store) {
     }
     let pair = pool.acquire_many(2).await.unwrap();
     let single = other.acquire().await.unwrap();
-    assert!(other.try_acquire().await.unwrap().is_none());
-    let error = two.semaphore("pool", 2).try_acquire().await.unwrap_err();
+    assert!(other.try_acquire().await.was_busy());
+    let error = two
+        .semaphore("pool", 2)
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict);
     for (limit, count) in [(3, 0), (3, 4), (0, 1), (1_000_001, 1)] {
         let error = one
@@ -95,18 +101,11 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
     }
     let reader = writer.downgrade().await.unwrap();
     assert_eq!(reader.fencing_token(), token);
-    assert!(
-        two.lock("downgraded")
-            .try_acquire()
-            .await
-            .unwrap()
-            .is_none()
-    );
+    assert!(two.lock("downgraded").try_acquire().await.was_busy());
     let other = two
         .rw_lock("downgraded")
         .try_read()
         .await
-        .unwrap()
         .expect("readers are let in");
     assert_eq!(other.fencing_token(), token);
     reader.release().await.unwrap();
@@ -120,9 +119,9 @@ pub async fn b33_several_locks_are_all_or_none(store: &Store) {
     let names = ["all/b", "all/a", "all/c"];
     let lock = one.lock_all(names);
     let single = take(&two, "all/c").await;
-    assert!(lock.try_acquire().await.unwrap().is_none());
+    assert!(lock.try_acquire().await.was_busy());
     assert!(
-        two.lock("all/a").try_acquire().await.unwrap().is_some(),
+        two.lock("all/a").try_acquire().await.was_granted(),
         "nothing is kept"
     );
     nothing_left(&two, "all/a").await;
@@ -133,10 +132,7 @@ pub async fn b33_several_locks_are_all_or_none(store: &Store) {
         .unwrap();
     guard.check().unwrap();
     for name in names {
-        assert!(
-            two.lock(name).try_acquire().await.unwrap().is_none(),
-            "{name}"
-        );
+        assert!(two.lock(name).try_acquire().await.was_busy(), "{name}");
     }
     guard.release().await.unwrap();
     for name in names {

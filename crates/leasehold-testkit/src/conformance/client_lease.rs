@@ -9,6 +9,7 @@ use super::{
     SHORT, SOON, Store,
     client::{client, nothing_left, take},
 };
+use crate::UnlessBusy;
 
 async fn expect_lost(guard: &Guard, loss: Loss) {
     assert_eq!(
@@ -28,7 +29,7 @@ pub async fn b08_renewal_keeps_a_lock(store: &Store) {
     let guard = one.lock("kept").with_ttl(ttl).acquire().await.unwrap();
     let begun = Instant::now();
     while begun.elapsed() < ttl * 5 / 4 {
-        assert!(two.lock("kept").try_acquire().await.unwrap().is_none());
+        assert!(two.lock("kept").try_acquire().await.was_busy());
         guard.check().unwrap();
         sleep(ttl / 20).await;
     }
@@ -69,7 +70,7 @@ pub async fn b01_a_lease_that_is_not_renewed_is_lost(store: &Store) {
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
     next.check().unwrap();
-    assert!(two.lock("lapsed").try_acquire().await.unwrap().is_none());
+    assert!(two.lock("lapsed").try_acquire().await.was_busy());
     next.release().await.unwrap();
 }
 
@@ -142,9 +143,9 @@ pub async fn b02_who_is_asked_to_release_keeps_the_others_out_until_it_has(store
     }
     let loss = timeout(SOON, guard.lost()).await.expect("told at once");
     assert_eq!(loss, Loss::Revoked);
-    assert!(two.lock("asked").try_acquire().await.unwrap().is_none());
+    assert!(two.lock("asked").try_acquire().await.was_busy());
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
-    let next = two.lock("asked").try_acquire().await.unwrap();
+    let next = two.lock("asked").try_acquire().await.unless_busy().unwrap();
     assert!(next.is_some(), "the store knows that it was released");
 }
 

@@ -18,6 +18,7 @@ use super::{
     BRIEF, SHORT, SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
+use crate::UnlessBusy;
 
 /// A writer gets in although readers overlap all the time, and they go on after it.
 pub async fn b32_a_writer_gets_in_between_overlapping_readers(store: &Store) {
@@ -93,7 +94,7 @@ pub async fn b32_a_reader_that_asks_for_more_waits_until_its_time_is_up(store: &
     let error = lock.clone().with_wait(BRIEF).write().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Busy);
     reader.check().unwrap();
-    let second = lock.try_read().await.unwrap();
+    let second = lock.try_read().await.unless_busy().unwrap();
     assert!(second.is_some(), "the wait left nothing behind");
     reader.release().await.unwrap();
 }
@@ -119,13 +120,10 @@ pub async fn b31_a_lost_permit_comes_back_once(store: &Store) {
     assert_eq!(lost.0.release().await.unwrap_err().kind(), ErrorKind::Lost);
     drop(lost.1);
     sleep(Duration::from_millis(50)).await;
-    assert!(
-        pool.try_acquire().await.unwrap().is_none(),
-        "three are taken"
-    );
+    assert!(pool.try_acquire().await.was_busy(), "three are taken");
     kept.release().await.unwrap();
-    let last = pool.try_acquire().await.unwrap().expect("one is free");
-    assert!(pool.try_acquire().await.unwrap().is_none(), "and no more");
+    let last = pool.try_acquire().await.expect("one is free");
+    assert!(pool.try_acquire().await.was_busy(), "and no more");
     last.release().await.unwrap();
     pair.release().await.unwrap();
     nothing_left(&two, "pool").await;
@@ -196,7 +194,7 @@ pub async fn a_shared_guard_is_released_by_its_last_clone(store: &Store) {
     let second = first.clone();
     first.release().await.unwrap();
     second.check().unwrap();
-    assert!(two.lock("together").try_acquire().await.unwrap().is_none());
+    assert!(two.lock("together").try_acquire().await.was_busy());
     let third = second.clone();
     drop(second);
     assert!(third.is_held());
@@ -225,7 +223,7 @@ pub async fn the_blocking_api_holds_in_every_way(store: &Store) {
 
 fn hold_in_every_way(one: &blocking::Client, two: &blocking::Client) {
     let guard = one.lock("a").acquire().unwrap();
-    assert!(two.lock("a").try_acquire().unwrap().is_none());
+    assert!(two.lock("a").try_acquire().was_busy());
     let waiter = std::thread::spawn({
         let lock = two.lock("a");
         move || lock.acquire().unwrap().release().unwrap()
@@ -233,7 +231,7 @@ fn hold_in_every_way(one: &blocking::Client, two: &blocking::Client) {
     guard.release().unwrap();
     waiter.join().unwrap();
     let all = one.lock_all(["b", "a"]).acquire().unwrap();
-    assert!(two.lock("b").try_acquire().unwrap().is_none());
+    assert!(two.lock("b").try_acquire().was_busy());
     all.release().unwrap();
     let able = one.capabilities();
     if able.shared {
@@ -241,13 +239,13 @@ fn hold_in_every_way(one: &blocking::Client, two: &blocking::Client) {
             one.rw_lock("c").read().unwrap(),
             two.rw_lock("c").read().unwrap(),
         );
-        assert!(one.rw_lock("c").try_write().unwrap().is_none());
+        assert!(one.rw_lock("c").try_write().was_busy());
         readers.0.release().unwrap();
         readers.1.release().unwrap();
     }
     if able.permits {
         let pair = one.semaphore("d", 3).acquire_many(2).unwrap();
-        assert!(two.semaphore("d", 3).try_acquire_many(2).unwrap().is_none());
+        assert!(two.semaphore("d", 3).try_acquire_many(2).was_busy());
         pair.release().unwrap();
     }
     if able.notes {

@@ -12,7 +12,7 @@ use super::{
     LONG, SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
-use crate::sim::cancel::drop_after;
+use crate::{UnlessBusy, sim::cancel::drop_after};
 
 /// Two that name the same locks in opposite orders do not wait for each other for ever, and no
 /// third that takes only one of them keeps them out.
@@ -57,13 +57,18 @@ pub async fn b33_a_duplicate_counts_once(store: &Store) {
     let builder = Client::builder().call_timeout(LONG / 2).ttl(LONG);
     let client = builder.build(store.connect().await).unwrap();
     let all = client.lock_all(["twice", "twice"]);
-    let guard = all.try_acquire().await.unwrap().expect("it is free");
+    let guard = all.try_acquire().await.expect("it is free");
     assert_eq!(guard.guards().len(), 1);
     guard.release().await.unwrap();
     nothing_left(&client, "twice").await;
     for count in [0, 257] {
         let names = (0..count).map(|number| format!("n{number}"));
-        let error = client.lock_all(names).try_acquire().await.unwrap_err();
+        let error = client
+            .lock_all(names)
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{count}");
     }
     let most = (0..256).map(|number| format!("n{number}"));

@@ -6,6 +6,7 @@ use leasehold::{Client, Result};
 use tokio::time::sleep;
 
 use super::{Condition, Network, SECOND, Symptom, connect};
+use crate::UnlessBusy;
 
 /// Whether a call had the result that it has on a healthy network.
 type Outcome = Pin<Box<dyn Future<Output = Result<bool>> + Send>>;
@@ -15,11 +16,18 @@ type Call = fn(Client, String) -> Outcome;
 /// The calls without a wait that begin with nothing.
 const CALLS: [(&str, Call); 6] = [
     ("try_acquire", |client, name| {
-        Box::pin(async move { Ok(client.lock(name).try_acquire().await?.is_some()) })
+        Box::pin(async move {
+            Ok(client
+                .lock(name)
+                .try_acquire()
+                .await
+                .unless_busy()?
+                .is_some())
+        })
     }),
     ("lock_all", |client, name| {
         let lock = client.lock_all([format!("{name} 1"), format!("{name} 2")]);
-        Box::pin(async move { Ok(lock.try_acquire().await?.is_some()) })
+        Box::pin(async move { Ok(lock.try_acquire().await.unless_busy()?.is_some()) })
     }),
     ("once_per", |client, name| {
         Box::pin(async move {

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{Network, SECOND, connect};
-use crate::sim::dice::Dice;
+use crate::{UnlessBusy, sim::dice::Dice};
 
 const NAME: &str = "ordered";
 
@@ -68,7 +68,7 @@ pub async fn brief_tries_cost_no_waiter_its_turn(network: &impl Network, seed: u
     let lock = connect(network).await.lock(NAME);
     let tries = async {
         loop {
-            if let Some(guard) = lock.try_acquire().await.expect("no fault") {
+            if let Some(guard) = lock.try_acquire().await.unless_busy().expect("no fault") {
                 guard.release().await.expect("held");
             }
             sleep(Duration::from_millis(15) + dice.millis(10)).await;

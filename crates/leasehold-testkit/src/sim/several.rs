@@ -6,7 +6,10 @@ use leasehold::{Guard, MultiGuard};
 use tokio::time::sleep;
 
 use super::worker::Worker;
-use crate::history::{Manner, What};
+use crate::{
+    UnlessBusy,
+    history::{Manner, What},
+};
 
 /// The numbers of the acquisitions in one lock of several begin here.
 const FIRST: u64 = 500;
@@ -34,7 +37,7 @@ impl Worker {
         }
         // In calm, what is taken on the way to all of them would look like a name left free.
         let guard = if self.calm || dice.chance(500) {
-            lock.try_acquire().await.ok().flatten()
+            lock.try_acquire().await.unless_busy().ok().flatten()
         } else {
             lock.with_wait(dice.millis(2000)).acquire().await.ok()
         };

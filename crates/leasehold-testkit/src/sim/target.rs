@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{Client, Election, Lock, Renew, RwLock, Semaphore};
 
 use super::{claim::Claim, dice::Dice};
-use crate::history::Manner;
+use crate::{UnlessBusy, history::Manner};
 
 /// How many permits the semaphores have.
 const LIMIT: u32 = 2;
@@ -107,10 +107,10 @@ impl Target {
 
     pub(super) async fn attempt(&self) -> Option<Claim> {
         let guard = match self {
-            Self::Alone(lock) => lock.try_acquire().await,
-            Self::Reader(lock) => lock.try_read().await,
-            Self::Writer(lock) => lock.try_write().await,
-            Self::Permits(lock, weight) => lock.try_acquire_many(*weight).await,
+            Self::Alone(lock) => lock.try_acquire().await.unless_busy(),
+            Self::Reader(lock) => lock.try_read().await.unless_busy(),
+            Self::Writer(lock) => lock.try_write().await.unless_busy(),
+            Self::Permits(lock, weight) => lock.try_acquire_many(*weight).await.unless_busy(),
             Self::Leader(_) => return self.within(Duration::from_millis(100)).await,
         };
         guard.ok().flatten().map(Claim::Lock)

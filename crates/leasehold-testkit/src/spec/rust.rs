@@ -20,7 +20,7 @@ use super::{
     run::{Pending, Subject},
     sequence::{Call, Holder, Kind, Policy, Reply, Snapshot, Step, mode_name},
 };
-use crate::{conformance::SOON, sim::cancel::drop_after};
+use crate::{UnlessBusy, conformance::SOON, sim::cancel::drop_after};
 
 /// A client and its guards.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ macro_rules! configure {
 macro_rules! take {
     ($step:expr, $lock:ident.$blocking:ident / $trying:ident($($argument:expr)?)) => {
         match $step.wait {
-            0 => $lock.$trying($($argument)?).await?,
+            0 => $lock.$trying($($argument)?).await.unless_busy()?,
             _ => Some($lock.$blocking($($argument)?).await?),
         }
     };

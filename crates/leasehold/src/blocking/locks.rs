@@ -11,6 +11,7 @@ use crate::{
     error::{Error, Result},
     jobs::JobGuard,
     run::{self, RunError},
+    terms::UnlessBusy,
 };
 
 macro_rules! lock_types {
@@ -78,7 +79,7 @@ impl OncePer {
         &self,
         work: impl FnOnce(&Guard) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        run::flatten_job(self.run(work))
+        run::flatten_skippable(self.run(work))
     }
 
     /// [`run_now`](Self::run_now) for work that returns a `Result`, with one error type for both.
@@ -114,7 +115,7 @@ impl Lock {
     forward! { Lock: fn with_min_hold(self, span: Duration) -> Self; }
     forward! { Lock:
         async fn acquire(&self) -> Guard => Guard;
-        async fn try_acquire(&self) -> Option<Guard> => |it| it.map(Guard);
+        async fn try_acquire(&self) -> Guard => Guard;
     }
 
     /// Acquires the lock, runs `work` under it, and releases it. Work that blocks cannot be stopped
@@ -140,14 +141,38 @@ impl Lock {
     ) -> Result<T, E> {
         run::flatten(self.run(work))
     }
+
+    /// [`run`](Self::run) without waiting. If the lock has a holder or waiters, it skips the work
+    /// and returns `None`.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run). An outage of the store is [`RunError::NotAcquired`], and no skip.
+    pub fn try_run<T>(&self, work: impl FnOnce(&Guard) -> T) -> Result<Option<T>, RunError<T>> {
+        let taken = self.try_acquire().unless_busy();
+        let guard = taken.map_err(RunError::NotAcquired)?;
+        guard.map(|it| it.run(work)).transpose()
+    }
+
+    /// [`try_run`](Self::try_run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Lock::try_run_fallible`].
+    pub fn try_run_fallible<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        run::flatten_skippable(self.try_run(work).map(Option::transpose))
+    }
 }
 
 impl RwLock {
     forward! { RwLock:
         async fn read(&self) -> Guard => Guard;
-        async fn try_read(&self) -> Option<Guard> => |it| it.map(Guard);
+        async fn try_read(&self) -> Guard => Guard;
         async fn write(&self) -> Guard => Guard;
-        async fn try_write(&self) -> Option<Guard> => |it| it.map(Guard);
+        async fn try_write(&self) -> Guard => Guard;
     }
 }
 
@@ -160,16 +185,16 @@ impl Semaphore {
 
     forward! { Semaphore:
         async fn acquire(&self) -> Guard => Guard;
-        async fn try_acquire(&self) -> Option<Guard> => |it| it.map(Guard);
+        async fn try_acquire(&self) -> Guard => Guard;
         async fn acquire_many(&self, count: u32) -> Guard => Guard;
-        async fn try_acquire_many(&self, count: u32) -> Option<Guard> => |it| it.map(Guard);
+        async fn try_acquire_many(&self, count: u32) -> Guard => Guard;
     }
 }
 
 impl MultiLock {
     forward! { MultiLock:
         async fn acquire(&self) -> MultiGuard => MultiGuard;
-        async fn try_acquire(&self) -> Option<MultiGuard> => |it| it.map(MultiGuard);
+        async fn try_acquire(&self) -> MultiGuard => MultiGuard;
     }
 }
 
@@ -203,8 +228,7 @@ impl Election {
 
     forward! { Election:
         async fn campaign(&self, value: impl Into<String>) -> Leadership => Leadership;
-        async fn try_campaign(&self, value: impl Into<String>) -> Option<Leadership>
-            => |it| it.map(Leadership);
+        async fn try_campaign(&self, value: impl Into<String>) -> Leadership => Leadership;
         async fn leader(&self) -> Option<Leader>;
     }
 }

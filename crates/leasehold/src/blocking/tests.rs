@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Client;
-use crate::{ErrorKind, RunError, backend::memory::Memory};
+use crate::{ErrorKind, RunError, backend::memory::Memory, terms::UnlessBusy};
 
 #[test]
 fn a_caller_without_a_runtime_has_everything() {
@@ -13,6 +13,7 @@ fn a_caller_without_a_runtime_has_everything() {
         client
             .lock("job")
             .try_acquire()
+            .unless_busy()
             .expect("answered")
             .is_none()
     );
@@ -33,7 +34,14 @@ fn a_caller_without_a_runtime_has_everything() {
         .expect("free")
         .downgrade()
         .expect("held");
-    assert!(client.rw_lock("rw").try_read().expect("answered").is_some());
+    assert!(
+        client
+            .rw_lock("rw")
+            .try_read()
+            .unless_busy()
+            .expect("answered")
+            .is_some()
+    );
     drop(reader);
     let many = client.lock_all(["a", "b"]).acquire().expect("free");
     many.release().expect("held");
@@ -92,4 +100,14 @@ fn work_that_ended_too_late_is_told_so() {
         7
     });
     std::assert_matches!(late, Err(RunError::LostAfter(7, _)));
+}
+
+#[test]
+fn try_run_skips_a_busy_lock_and_reports_an_outage() {
+    let memory = Memory::new();
+    let lock = Client::new(memory.clone()).expect("a thread").lock("a");
+    let nested = lock.try_run_fallible(|_| Ok::<_, crate::Error>(lock.try_run(|_| ())?));
+    assert_eq!(nested.expect("answered"), Some(None));
+    memory.unavailable(true);
+    std::assert_matches!(lock.try_run(|_| ()), Err(RunError::NotAcquired(_)));
 }

@@ -22,6 +22,7 @@ mod requests;
 mod shaky;
 mod slow;
 mod telemetry;
+mod tries;
 mod waits;
 
 fn client(memory: &Memory) -> Client {

@@ -65,7 +65,7 @@ impl OncePer {
         E: From<Error>,
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
-        run::flatten_job(self.run(work).await)
+        run::flatten_skippable(self.run(work).await)
     }
 
     /// [`run_now`](Self::run_now) for work that returns a `Result`, with one error type for both.

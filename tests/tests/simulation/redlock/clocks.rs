@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, Drift, Guard, Renew, clock::Clock};
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::simulated::redlock::{Link, Quorum};
 use tokio::time::sleep;
 
@@ -21,7 +22,7 @@ fn step_forward(quorum: &Quorum, nodes: usize, step: Duration) {
 /// Tries the lock ten times a second, until it is granted or a TTL has passed.
 async fn rival(client: &Client) -> Option<Guard> {
     for _ in 0..TTL.as_secs() * 10 {
-        if let Ok(Some(guard)) = client.lock("a").try_acquire().await {
+        if let Ok(Some(guard)) = client.lock("a").try_acquire().await.unless_busy() {
             return Some(guard);
         }
         sleep(SECOND / 10).await;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use leasehold::{Client, ErrorKind, Renew, clock::Clock};
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::simulated::redlock::{Link, Quorum};
 use tokio::{
     task::JoinSet,
@@ -119,7 +120,7 @@ impl Run {
         let lock = lock.with_ttl(call.ttl).with_renew(call.renew);
         self.checker().called(id, call);
         let result = match call.wait {
-            Wait::Try => lock.try_acquire().await,
+            Wait::Try => lock.try_acquire().await.unless_busy(),
             Wait::AtMost(limit) => lock.with_wait(limit).acquire().await.map(Some),
             Wait::CancelledAfter(limit) => timeout(limit, lock.acquire()).await.ok().transpose(),
         };

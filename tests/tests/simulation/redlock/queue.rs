@@ -245,7 +245,7 @@ async fn a_try_does_not_prolong_the_turn_of_a_frozen_waiter() {
     let second = enqueue(&clients[2]).await;
     quorum.freeze(1, true);
     holder.release().await.unwrap();
-    let passer = clients[0].lock(NAME).try_acquire().await.unwrap().unwrap();
+    let passer = clients[0].lock(NAME).try_acquire().await.unwrap();
     sleep(ms(200)).await;
     let (took, _) = hand_off(&quorum, passer, second).await;
     assert!(took <= TURN - ms(200) + HAND_OFF, "{took:?}");
@@ -258,7 +258,7 @@ async fn a_waiter_that_leaves_while_a_try_has_passed_it_delays_nobody() {
     let (first, second) = (enqueue(&clients[1]).await, enqueue(&clients[2]).await);
     (0..3).for_each(|node| quorum.link(1, node, |it| it.round_trip = 40));
     holder.release().await.unwrap();
-    let passer = clients[0].lock(NAME).try_acquire().await.unwrap().unwrap();
+    let passer = clients[0].lock(NAME).try_acquire().await.unwrap();
     first.abort();
     sleep(ms(50)).await;
     let (took, _) = hand_off(&quorum, passer, second).await;

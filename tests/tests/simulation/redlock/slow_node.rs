@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::Renew;
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::simulated::{
     Reply,
     redlock::{Link, Quorum},
@@ -19,7 +20,7 @@ async fn a_slow_node_fails_no_call_and_its_backlog_is_bounded() {
         quorum.slow(2, Duration::from_millis(40));
         for _ in 0..200 {
             let began = quorum.now();
-            let guard = client.lock(name).try_acquire().await.unwrap();
+            let guard = client.lock(name).try_acquire().await.unless_busy().unwrap();
             assert_eq!(guard.is_some(), name == "free");
             assert!(quorum.now() - began <= Duration::from_millis(25));
             drop(guard);

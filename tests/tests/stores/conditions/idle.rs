@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{UnlessBusy, proxy::Proxy};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -57,7 +57,7 @@ async fn an_idle_client_is_silent(store: Deployment) {
     };
     sleep(Duration::from_secs(4)).await;
     assert_eq!(traffic(), before, "after the server has closed them");
-    assert!(one.lock("y").try_acquire().await.unwrap().is_some());
+    assert!(one.lock("y").try_acquire().await.was_granted());
     hand_off(&one, &other).await;
 }
 

@@ -11,9 +11,12 @@ use std::{
 };
 
 use leasehold::{Client, Error, ErrorKind};
-use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PgBouncer, PostgresServer, ZooKeeperEnsemble, ZooKeeperOptions,
-    refusing_address,
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{
+        EtcdCluster, MariadbServer, PgBouncer, PostgresServer, ZooKeeperEnsemble, ZooKeeperOptions,
+        refusing_address,
+    },
 };
 use leasehold_testkit::{deployments::Kind, proxy::Proxy};
 use serde_json::json;
@@ -113,7 +116,7 @@ async fn refused_logins_back_off(store: Deployment) {
 
     // The skipped pause is spent, so only a new call can find the right password at once.
     is_wrong.store(false, Ordering::SeqCst);
-    assert!(client.lock("other").try_acquire().await.unwrap().is_some());
+    assert!(client.lock("other").try_acquire().await.was_granted());
     observer.abort();
 }
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind};
-use leasehold_testkit::servers::{Authority, EtcdCluster, EtcdOptions, refusing_address};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{Authority, EtcdCluster, EtcdOptions, refusing_address},
+};
 use leasehold_tests::cluster::LONG;
 
 use crate::common::{connect, cycle, enqueue, patient};
@@ -73,7 +76,12 @@ async fn b19_a_wrong_password_or_none_is_said_so() {
     for login in ["alice:wrong@", "nobody:wonder@", ""] {
         let refused = match patient().connect(&url(&cluster, login)).await {
             Err(error) => error,
-            Ok(client) => client.lock("a").try_acquire().await.unwrap_err(),
+            Ok(client) => client
+                .lock("a")
+                .try_acquire()
+                .await
+                .unless_busy()
+                .unwrap_err(),
         };
         let kind = refused.kind();
         assert_eq!(kind, ErrorKind::Denied, "{login}: {refused:?}");

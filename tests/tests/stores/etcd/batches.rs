@@ -1,7 +1,7 @@
 //! Concurrent transactions share a request, and each keeps its own outcome.
 
 use leasehold::{Client, ErrorKind, Guard, Result};
-use leasehold_testkit::servers::EtcdCluster;
+use leasehold_testkit::{UnlessBusy, servers::EtcdCluster};
 use leasehold_tests::cluster::LONG;
 
 use crate::common::patient;
@@ -12,7 +12,8 @@ async fn try_all(
     names: impl Iterator<Item = String>,
 ) -> Vec<Result<Option<Guard>>> {
     let locks = names.map(|name| client.lock(name));
-    let tasks = locks.map(|lock| tokio::spawn(async move { lock.try_acquire().await }));
+    let tasks =
+        locks.map(|lock| tokio::spawn(async move { lock.try_acquire().await.unless_busy() }));
     let mut results = Vec::new();
     for task in tasks.collect::<Vec<_>>() {
         results.push(task.await.unwrap());

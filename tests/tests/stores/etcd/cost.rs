@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpStream},
 };
 
-use leasehold_testkit::{proxy::Proxy, servers::EtcdCluster};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::EtcdCluster};
 use leasehold_tests::cluster::LONG;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -167,7 +167,7 @@ async fn the_retries_of_a_release_share_one_lease_for_the_minimum_hold() {
     root("role grant-permission locks readwrite --prefix=true lock/");
     client.shutdown(LONG).await.unwrap();
     let other = connect(&format!("etcd://alice:wonder@{member}")).await;
-    assert!(other.lock("a").try_acquire().await.unwrap().is_none());
+    assert!(other.lock("a").try_acquire().await.was_busy());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

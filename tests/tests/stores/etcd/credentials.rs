@@ -12,6 +12,7 @@ use std::{
 
 use leasehold::ErrorKind;
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::Proxy,
     servers::{EtcdCluster, EtcdOptions},
 };
@@ -73,7 +74,13 @@ async fn a_client_logs_in_again_after_a_restore() {
     proxy.redirect(restored.address(0));
     proxy.cut();
     let lock = client.lock("a");
-    assert!(retry("a lock", || lock.try_acquire()).await.is_some());
+    assert!(
+        retry("a lock", || async {
+            lock.try_acquire().await.unless_busy()
+        })
+        .await
+        .is_some()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

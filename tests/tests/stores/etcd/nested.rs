@@ -1,6 +1,6 @@
 //! Names whose keys lie in the range of another name.
 
-use leasehold_testkit::{proxy::Proxy, servers::EtcdCluster};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::EtcdCluster};
 use tokio::{task::JoinSet, time::Duration};
 
 use crate::common::{connect, cycle, until};
@@ -27,16 +27,15 @@ async fn a_free_name_is_granted_while_names_below_it_are_busy() {
     let client = connect(&format!("etcd://{}", far.address())).await;
     far.delay(Duration::from_millis(15));
     for _ in 0..2 {
-        let guard = client
-            .lock("invoices")
-            .try_acquire()
-            .await
-            .unwrap()
-            .unwrap();
-        assert!(busy.lock("invoices").try_acquire().await.unwrap().is_none());
+        let guard = client.lock("invoices").try_acquire().await.unwrap();
+        assert!(busy.lock("invoices").try_acquire().await.was_busy());
         guard.release().await.unwrap();
     }
-    let both = client.lock_all(["invoices", "orders"]).try_acquire().await;
+    let both = client
+        .lock_all(["invoices", "orders"])
+        .try_acquire()
+        .await
+        .unless_busy();
     both.unwrap().unwrap().release().await.unwrap();
     cycle(&busy.lock("invoices")).await;
     assert!(workers.try_join_next().is_none(), "a worker has failed");

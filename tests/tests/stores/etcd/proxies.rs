@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Renew, backend::health::Verdict};
-use leasehold_testkit::servers::EtcdCluster;
+use leasehold_testkit::{UnlessBusy, servers::EtcdCluster};
 use leasehold_tests::cluster::LONG;
 use tokio::{task::JoinSet, time::timeout};
 
@@ -109,7 +109,13 @@ async fn locks_are_renewed_and_watched_through_the_grpc_proxy() {
     for lease in cluster.ctl(&["lease", "list"]).lines().skip(1) {
         let _ = cluster.try_ctl(&["lease", "revoke", lease]);
     }
-    let guard = client.lock("a").with_ttl(LONG).try_acquire().await.unwrap();
+    let guard = client
+        .lock("a")
+        .with_ttl(LONG)
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap();
     guard.unwrap().extend(LONG).await.unwrap();
     // Within an hour, only its own watch tells each holder.
     let mut guards = Vec::new();

@@ -12,6 +12,7 @@ use leasehold::{
 };
 use leasehold_core::Label;
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::{Fault, Proxy},
     servers::EtcdCluster,
 };
@@ -30,7 +31,7 @@ async fn keys_in_use(lock: &Lock) -> BTreeSet<String> {
     for round in 0..30 {
         let guard = lock.acquire().await.unwrap();
         keys.insert(key(&guard));
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(lock.try_acquire().await.was_busy());
         if round % 2 == 0 {
             guard.release().await.unwrap();
         }

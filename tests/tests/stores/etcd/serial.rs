@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use leasehold::{Client, Guard, backend::memory::Memory};
-use leasehold_testkit::{servers::EtcdCluster, sim::dice::Dice};
+use leasehold_testkit::{UnlessBusy, servers::EtcdCluster, sim::dice::Dice};
 use tokio::task::JoinSet;
 
 use crate::common::connect_here;
@@ -33,8 +33,8 @@ impl Operation {
         let released = held.pop_if(|_| self == Self::Release);
         async move {
             let guard = match self {
-                Self::Write => lock.try_write().await.unwrap()?,
-                Self::Read => lock.try_read().await.unwrap()?,
+                Self::Write => lock.try_write().await.unless_busy().unwrap()?,
+                Self::Read => lock.try_read().await.unless_busy().unwrap()?,
                 Self::Cycle => lock.write().await.unwrap(),
                 Self::Release => {
                     released?.release().await.unwrap();

@@ -14,6 +14,7 @@ use leasehold::{
 };
 use leasehold_core::Label;
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::Proxy,
     servers::{EtcdCluster, EtcdOptions},
 };
@@ -104,7 +105,7 @@ async fn a_slow_login_is_not_repeated_after_a_refusal() {
     let lock = client.lock("a");
     let refusal = async || {
         assert_eq!(
-            lock.try_acquire().await.unwrap_err().kind(),
+            lock.try_acquire().await.unless_busy().unwrap_err().kind(),
             ErrorKind::Denied
         )
     };
@@ -138,7 +139,7 @@ async fn lease_requests_are_limited_and_a_holder_passes_them() {
     let filter = Filter::start(cluster.address(0)).await;
     let client = connect(&format!("etcd://{}", filter.address)).await;
     let lock = client.lock("leader");
-    let leader = lock.try_acquire().await.unwrap().unwrap();
+    let leader = lock.try_acquire().await.unwrap();
     let delay = filter.delay("LeaseGrant");
     let began = Instant::now();
     let callers = callers(&client, 200);
@@ -257,10 +258,5 @@ async fn a_try_that_needs_a_new_lease_outlasts_a_short_outage() {
         proxy.recover();
     };
     let lock = client.lock("a");
-    assert!(
-        tokio::join!(lock.try_acquire(), outage)
-            .0
-            .unwrap()
-            .is_some()
-    );
+    drop(tokio::join!(lock.try_acquire(), outage).0.unwrap());
 }

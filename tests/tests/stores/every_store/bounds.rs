@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Renew, Result, backend::memory::Memory};
-use leasehold_testkit::deployments::Kind;
+use leasehold_testkit::{UnlessBusy, deployments::Kind};
 
 use super::store::{SOON, Site, Store, connect, retry, unique};
 
@@ -31,7 +31,7 @@ async fn call(
     let (plain, lock) = (client.lock(name), with_terms!(client.lock(name)));
     Ok(match entry {
         "lock" => lock.acquire().await?.remaining(),
-        "try" => lock.try_acquire().await?.unwrap().remaining(),
+        "try" => lock.try_acquire().await.unless_busy()?.unwrap().remaining(),
         "run" => lock.run(async |guard| guard.remaining()).await?,
         "read" => with_terms!(client.rw_lock(name)).read().await?.remaining(),
         "write" => with_terms!(client.rw_lock(name)).write().await?.remaining(),
@@ -106,16 +106,24 @@ async fn every_entry_point_accepts_a_limit_and_refuses_one_past_it() {
         ] {
             let permits = || client().semaphore("x", limit);
             assert_valid(ok, "permits", permits().acquire_many(weight).await);
-            assert_valid(ok, "permits", permits().try_acquire_many(weight).await);
+            assert_valid(
+                ok,
+                "permits",
+                permits().try_acquire_many(weight).await.unless_busy(),
+            );
         }
         for count in [1 - past, 256 + past] {
             let all = || client().lock_all((0..count).map(|it| it.to_string()));
             assert_valid(ok, "names", all().acquire().await);
-            assert_valid(ok, "names", all().try_acquire().await);
+            assert_valid(ok, "names", all().try_acquire().await.unless_busy());
         }
         let election = || client().election("x");
         assert_valid(ok, "value", election().campaign(text(4096)).await);
-        assert_valid(ok, "value", election().try_campaign(text(4096)).await);
+        assert_valid(
+            ok,
+            "value",
+            election().try_campaign(text(4096)).await.unless_busy(),
+        );
         let leader = election().campaign("").await.unwrap();
         assert_valid(ok, "value", leader.proclaim(text(4096)).await);
         let kept = client().lock("x").with_min_hold(DAY + MILLI * past);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, Guard, Loss};
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{UnlessBusy, proxy::Proxy};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -98,7 +98,7 @@ async fn late_grant(site: Site) {
     let delay = Duration::from_millis(if url.starts_with("etcd") { 1100 } else { 200 });
     proxies.iter().for_each(|it| it.delay(delay));
     let lock = lock.with_ttl(Duration::from_millis(300));
-    let error = lock.try_acquire().await.unwrap_err();
+    let error = lock.try_acquire().await.unless_busy().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     proxies.iter().for_each(Proxy::recover);
     site.until_empty(lock.name()).await;

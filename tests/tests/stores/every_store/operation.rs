@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Guard, Result};
+use leasehold_testkit::UnlessBusy;
 use tokio::{
     task::JoinHandle,
     time::{Instant, timeout},
@@ -138,17 +139,30 @@ impl Case {
             .map(|it| it.owner().to_string())
             .unwrap_or_default();
         match self.operation {
-            Acquire => guards.push(lock.try_acquire().await?.expect(name)),
+            Acquire => guards.push(lock.try_acquire().await.unless_busy()?.expect(name)),
             AcquireRetrying => match lock.with_wait(PATIENCE * 3).acquire().await {
                 // With a new owner for each attempt, it waits until the last one is withdrawn.
                 Err(it) if it.kind() == ErrorKind::Busy && client.capabilities().fresh_owners => {}
                 guard => guards.push(guard?),
             },
-            AcquireHeld => assert!(lock.try_acquire().await?.is_none(), "{name}"),
-            Read => guards.push(client.rw_lock(name).try_read().await?.expect(name)),
+            AcquireHeld => assert!(lock.try_acquire().await.unless_busy()?.is_none(), "{name}"),
+            Read => guards.push(
+                client
+                    .rw_lock(name)
+                    .try_read()
+                    .await
+                    .unless_busy()?
+                    .expect(name),
+            ),
             MultiLock => {
                 let both = client.lock_all([name, &format!("{name}-second")]);
-                for guard in both.try_acquire().await?.expect(name).guards() {
+                for guard in both
+                    .try_acquire()
+                    .await
+                    .unless_busy()?
+                    .expect(name)
+                    .guards()
+                {
                     site.assert_backed(guard).await;
                 }
             }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use leasehold::{Client, Loss};
-use leasehold_testkit::servers::{Data, RedisServer};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{Data, RedisServer},
+};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{SOON, connect_with_defaults, enqueue};
@@ -42,7 +45,7 @@ async fn a_server_that_kept_its_data_keeps_the_lock() {
     sleep(Duration::from_secs(1)).await;
     guard.check().unwrap();
     let spared = connect_with_defaults(&server.url()).await;
-    assert!(spared.lock("x").try_acquire().await.unwrap().is_none());
+    assert!(spared.lock("x").try_acquire().await.was_busy());
     guard.release().await.unwrap();
 }
 

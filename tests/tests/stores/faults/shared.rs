@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_testkit::{conformance::client::waiters, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, conformance::client::waiters, servers::RedisServer};
 use leasehold_tests::holder::{Holder, file_url};
 use tempfile::tempdir;
 use tokio::{task::JoinSet, time::sleep};
@@ -46,7 +46,7 @@ async fn readers_pass_a_dead_writer(url: &str) {
     let writer = Holder::start(HOLDER, &[url, "hold", "config", &ttl]);
     waiters(&client, "config", 1).await;
     assert!(
-        lock.try_read().await.expect("answered").is_none(),
+        lock.try_read().await.was_busy(),
         "a queued writer stops readers"
     );
     drop(writer);

@@ -13,7 +13,7 @@ use std::{
 };
 
 use leasehold::{Client, ErrorKind, FencingToken, clock::Clock};
-use leasehold_testkit::conformance::client::waiters;
+use leasehold_testkit::{UnlessBusy, conformance::client::waiters};
 use leasehold_tests::holder::{Holder, file_url};
 use nix::sys::signal::Signal;
 use tempfile::tempdir;
@@ -191,7 +191,7 @@ fn a_process_stopped_at_any_moment_makes_nobody_hang() {
             let answer = tokio::time::timeout(LONG, lock.try_acquire())
                 .await
                 .unwrap();
-            let guard = match answer {
+            let guard = match answer.unless_busy() {
                 Ok(guard) => {
                     passed += 1;
                     guard

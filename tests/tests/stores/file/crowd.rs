@@ -71,7 +71,7 @@ async fn ten_thousand_names_are_held_at_once() {
     let mut guards = Vec::new();
     for number in 0..10_000 {
         let lock = client.lock(format!("n{number:05}"));
-        guards.push(lock.try_acquire().await.unwrap().unwrap());
+        guards.push(lock.try_acquire().await.unwrap());
     }
     let other = connect_with_defaults(&url).await;
     let found = other.list("n").await.unwrap();

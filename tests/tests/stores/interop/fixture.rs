@@ -10,7 +10,10 @@ use leasehold::{
     Client, Guard,
     backend::{Holder as Seen, HolderKind},
 };
-use leasehold_testkit::servers::{RedisServer, require};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{RedisServer, require},
+};
 use leasehold_tests::holder::Holder;
 
 use crate::common::{connect, enqueue};
@@ -152,10 +155,10 @@ impl Fixture {
     pub(crate) async fn we_are_kept_out(&self, name: &str, kind: HolderKind) -> leasehold::Error {
         let stored = self.stored(name);
         let lock = self.client.lock(name);
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(lock.try_acquire().await.was_busy());
         if self.client.capabilities().shared {
             let readers = self.client.rw_lock(name);
-            assert!(readers.try_read().await.unwrap().is_none());
+            assert!(readers.try_read().await.was_busy());
         }
         let error = lock.with_wait(Duration::from_secs(2)).acquire().await;
         let error = error.unwrap_err();

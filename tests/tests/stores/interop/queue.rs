@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Guard, backend::HolderKind};
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::cluster::Cluster;
 use tokio::task::JoinHandle;
 
@@ -42,14 +43,7 @@ impl<C: Cluster> Queue<'_, C> {
         guard.check().unwrap();
         guard.release().await.unwrap();
         self.theirs[0].expect_held();
-        assert!(
-            self.ours[0]
-                .lock("ours")
-                .try_acquire()
-                .await
-                .unwrap()
-                .is_none()
-        );
+        assert!(self.ours[0].lock("ours").try_acquire().await.was_busy());
         self.theirs[0].release();
         self.until_entries("ours", 0).await;
     }
@@ -58,9 +52,9 @@ impl<C: Cluster> Queue<'_, C> {
         self.theirs[0].acquire(&(self.path)("theirs"));
         self.theirs[0].expect_held();
         let lock = self.ours[0].lock("theirs");
-        assert!(lock.try_acquire().await.unwrap().is_none());
+        assert!(lock.try_acquire().await.was_busy());
         let readers = self.ours[0].rw_lock("theirs");
-        assert!(readers.try_read().await.unwrap().is_none());
+        assert!(readers.try_read().await.was_busy());
         let error = lock.with_wait(Duration::from_millis(300)).acquire().await;
         let error = error.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Busy);

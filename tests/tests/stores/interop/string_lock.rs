@@ -3,6 +3,7 @@
 use std::{process::Command, time::Duration};
 
 use leasehold::{Client, backend::HolderKind};
+use leasehold_testkit::UnlessBusy;
 use tokio::time::{Instant, timeout};
 
 use super::fixture::{Fixture, LONG, say};
@@ -122,7 +123,7 @@ async fn a_majority_keeps_the_other_out(fixture: &mut Fixture) {
     fixture.they_take("theirs").await;
     fixture.vanish("theirs", 1);
     let lock = fixture.client.lock("theirs");
-    assert!(lock.try_acquire().await.unwrap().is_none());
+    assert!(lock.try_acquire().await.was_busy());
     let kind = fixture.seen("theirs").await.kind;
     assert_eq!(kind, HolderKind::Foreign);
     fixture.they_release();

@@ -10,7 +10,10 @@ use leasehold::{
     },
     clock::Clock,
 };
-use leasehold_testkit::proxy::{Fault, Proxy};
+use leasehold_testkit::{
+    UnlessBusy,
+    proxy::{Fault, Proxy},
+};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -106,7 +109,7 @@ async fn the_holder_of_another_program_is_shown_and_waited_for() {
     let lease = json!({ "metadata": { "name": "job" }, "spec": spec });
     namespace.send("POST", "", &lease);
     let client = namespace.client().await;
-    assert!(client.lock("job").try_acquire().await.unwrap().is_none());
+    assert!(client.lock("job").try_acquire().await.was_busy());
     assert_eq!(client.list("").await.unwrap().len(), 1);
     let leader = client.election("job").leader().await.unwrap();
     assert_eq!(leader.unwrap().value, "controller-1");
@@ -120,7 +123,7 @@ async fn the_holder_of_another_program_is_shown_and_waited_for() {
     // As a former leader's late `ReleaseOnCancel` does.
     guard.extend(HOUR).await.unwrap();
     namespace.send("PATCH", "job", &release);
-    assert!(client.lock("job").try_acquire().await.unwrap().is_none());
+    assert!(client.lock("job").try_acquire().await.was_busy());
     let error = guard.extend(HOUR).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
 }

@@ -10,6 +10,7 @@ use leasehold::{
     clock::Clock,
 };
 use leasehold_core::{Label, Mode, Ttl, Wait};
+use leasehold_testkit::UnlessBusy;
 use serde_json::{Value, json};
 use tokio::{task::JoinSet, time::timeout};
 
@@ -65,9 +66,9 @@ async fn a_client_that_saw_the_holder_does_not_take_an_overwritten_lease() {
         let backup = namespace.lease("job");
         let guard = lock.acquire().await.unwrap();
         let rival = namespace.client().await.lock("job");
-        assert!(rival.try_acquire().await.unwrap().is_none());
+        assert!(rival.try_acquire().await.was_busy());
         change(&namespace, backup);
-        assert!(rival.try_acquire().await.unwrap().is_none(), "row {row}");
+        assert!(rival.try_acquire().await.was_busy(), "row {row}");
         assert_eq!(
             guard.extend(HOUR).await.unwrap_err().kind(),
             ErrorKind::Lost

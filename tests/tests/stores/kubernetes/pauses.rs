@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::ErrorKind;
+use leasehold_testkit::UnlessBusy;
 use tokio::task::JoinSet;
 
 use super::{mock::Mock, *};
@@ -16,7 +17,7 @@ async fn new_names_wait_for_the_server_s_next_second_side_by_side() {
     let client = connect(&server.url()).await;
     let acquire = |number: usize| {
         let lock = client.lock(format!("order-{number}"));
-        async move { lock.try_acquire().await }
+        async move { lock.try_acquire().await.unless_busy() }
     };
     let calls = JoinSet::from_iter((0..NAMES).map(acquire));
     until("all Leases exist", async || {
@@ -54,7 +55,7 @@ async fn an_acquire_obeys_retry_after() {
         let lock = client.lock("job").with_wait(SOON);
         let _guard = match waits {
             true => lock.acquire().await.unwrap(),
-            false => lock.try_acquire().await.unwrap().unwrap(),
+            false => lock.try_acquire().await.unwrap(),
         };
         let updates = server.state().updates.clone();
         for pair in updates.windows(2).take(1 + usize::from(waits)) {

@@ -7,6 +7,7 @@ use std::{
 
 use leasehold::Client;
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::Proxy,
     servers::{EtcdCluster, MariadbServer, PostgresServer, RedisCluster, RedisServer, SentinelSet},
 };
@@ -34,7 +35,7 @@ async fn assert_excluded(idle: &[Client], url: &str) {
     let guard = holder.lock("job").with_wait(SOON).acquire().await.unwrap();
     for client in idle {
         let attempt = retry("an answer", || async {
-            client.lock("job").try_acquire().await
+            client.lock("job").try_acquire().await.unless_busy()
         });
         assert!(attempt.await.is_none(), "two holders");
     }
@@ -62,7 +63,12 @@ async fn redis_grants_nothing_after_a_gap_until_a_sentinel_responds() {
     let client = connect_with_defaults(&set.url()).await;
     sleep(GAP).await;
     set.pause_sentinel(0);
-    let error = client.lock("job").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("job")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert!(error.is_retryable(), "{error}");
     assert_eq!(set.server(0).cli(&["EXISTS", "lock:job"]), "0");
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use leasehold::{ErrorKind, Guard, backend::health::Verdict};
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::RedisServer};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream, tcp::OwnedReadHalf},
@@ -177,7 +177,12 @@ async fn a_proxy_may_refuse_tracking_or_close_the_connection_at_it() {
         let url = url.await;
         let [reads, takes_two, asks_holder, forces, tries] = [(); 5].map(|()| connect_here(&url));
         reads.await.inspect("a").await.unwrap();
-        let both = takes_two.await.lock_all(["a", "b"]).try_acquire().await;
+        let both = takes_two
+            .await
+            .lock_all(["a", "b"])
+            .try_acquire()
+            .await
+            .unless_busy();
         both.unwrap().unwrap().release().await.unwrap();
         let guard = connect(&server.url())
             .await
@@ -190,7 +195,7 @@ async fn a_proxy_may_refuse_tracking_or_close_the_connection_at_it() {
         assert!(forces.await.force_release("c", owner).await.unwrap());
         let lock = tries.await.lock("a");
         for _ in 0..3 {
-            let guard = lock.try_acquire().await.unwrap().unwrap();
+            let guard = lock.try_acquire().await.unwrap();
             guard.release().await.unwrap();
         }
         // After a disconnect, a client that is still in use asks once more.

@@ -1,7 +1,7 @@
 //! Users who may not do everything.
 
 use leasehold::ErrorKind;
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::{UnlessBusy, servers::PostgresServer};
 
 use super::pool;
 use crate::common::{connect, patient};
@@ -23,7 +23,7 @@ async fn one_printed_statement_makes_the_table_for_a_user_who_may_not() {
 
     let client = connect(&url).await;
     let guard = client.lock("x").acquire().await.unwrap();
-    assert!(client.lock("x").try_acquire().await.unwrap().is_none());
+    assert!(client.lock("x").try_acquire().await.was_busy());
     guard.release().await.unwrap();
 }
 

@@ -1,7 +1,7 @@
 //! Set-based and prepared statements.
 
 use leasehold::{Client, Guard, Result};
-use leasehold_testkit::{proxy::Proxy, servers::PostgresServer};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::PostgresServer};
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 
@@ -32,7 +32,7 @@ async fn batching(server: &PostgresServer) -> Client {
 
 async fn take_all(client: &Client) -> Vec<Guard> {
     let locks = NAMES.into_iter().map(|name| client.lock(name));
-    let tasks = locks.map(|lock| async move { lock.try_acquire().await.unwrap().unwrap() });
+    let tasks = locks.map(|lock| async move { lock.try_acquire().await.unwrap() });
     tasks.collect::<JoinSet<_>>().join_all().await
 }
 
@@ -106,7 +106,8 @@ async fn a_single_row_takes_the_same_names_as_a_batch() {
 /// Starts to release `guard` and to acquire `name` at the same moment.
 async fn swap(client: &Client, guard: Guard, name: &str) -> (Result<()>, Result<Option<Guard>>) {
     let lock = client.lock(name);
-    tokio::join!(guard.release(), lock.try_acquire())
+    let (released, taken) = tokio::join!(guard.release(), lock.try_acquire());
+    (released, taken.unless_busy())
 }
 
 #[tokio::test]
@@ -154,7 +155,7 @@ async fn a_held_name_whose_row_is_being_written_is_busy() {
     let mut blocker = pool.begin().await.unwrap();
     let update = sqlx::raw_sql("UPDATE leasehold.locks SET entry = entry WHERE name = 'held'");
     update.execute(&mut *blocker).await.unwrap();
-    assert!(client.lock("held").try_acquire().await.unwrap().is_none());
+    assert!(client.lock("held").try_acquire().await.was_busy());
 }
 
 #[tokio::test]
@@ -163,7 +164,12 @@ async fn a_huge_value_of_another_program_is_refused_unread() {
     let proxy = Proxy::start(server.address()).await;
     let client = connect(&server.url_at(proxy.address())).await;
     server.sql("INSERT INTO leasehold.locks VALUES ('x', 1, now(), repeat('a', 17 << 20))");
-    let error = client.lock("x").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("x")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert!(error.to_string().contains("is not a lock"), "{error}");
     assert!(proxy.reply_bytes() < 1 << 20, "{}", proxy.reply_bytes());
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::{UnlessBusy, servers::PostgresServer};
 use tokio::time::sleep;
 
 use super::{LONG, SOON, on, pool, rows};
@@ -19,7 +19,7 @@ async fn b20_a_killed_server_comes_back_with_its_locks_and_their_order() {
     server.restart();
     let again = client.lock("x").with_wait(SOON);
     until("connected", async || client.inspect("x").await.is_ok()).await;
-    assert!(again.try_acquire().await.unwrap().is_none(), "it is held");
+    assert!(again.try_acquire().await.was_busy(), "it is held");
     guard.check().unwrap();
     let token = guard.fencing_token();
     guard.release().await.unwrap();

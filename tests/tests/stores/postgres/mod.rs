@@ -6,7 +6,7 @@ use leasehold::{
     Client, Renew,
     backend::postgres::{Config, Postgres},
 };
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::{UnlessBusy, servers::PostgresServer};
 use sqlx::{PgPool, postgres::PgPoolOptions};
 use tokio::{
     task::JoinSet,
@@ -59,7 +59,7 @@ async fn b04_a_crashed_holder_s_lock_is_had_by_those_who_only_try() {
         for at in 1.. {
             sleep(Duration::from_millis(500)).await;
             let client = on(&server, &machine(at), ttl).await;
-            if let Some(guard) = client.lock(name).try_acquire().await.unwrap() {
+            if let Some(guard) = client.lock(name).try_acquire().await.unless_busy().unwrap() {
                 guard.release().await.unwrap();
                 break;
             }
@@ -91,10 +91,7 @@ async fn b18_a_server_clock_that_is_set_ends_nothing_early() {
         let set = sqlx::query("UPDATE leasehold.locks SET written = written - $1::text::interval");
         set.bind(step).execute(&pool).await.unwrap();
         let other = on(&server, "b", LONG).await;
-        assert!(
-            other.lock("x").try_acquire().await.unwrap().is_none(),
-            "{step}"
-        );
+        assert!(other.lock("x").try_acquire().await.was_busy(), "{step}");
     }
     guard.check().unwrap();
     guard.release().await.unwrap();

@@ -7,7 +7,7 @@ use leasehold::{
     backend::{Backend, health::Verdict, redis::scripts},
 };
 use leasehold_testkit::{
-    scan_all,
+    UnlessBusy, scan_all,
     servers::{RedisServer, Twemproxy},
 };
 
@@ -62,7 +62,15 @@ async fn check_row(command: &str, protocol: &str) {
         ),
         "wait" if protocol.is_empty() => {
             let client = connect(&format!("{url}?replicas=require:1")).await;
-            assert_names(&client.lock("a").try_acquire().await.unwrap_err(), command);
+            assert_names(
+                &client
+                    .lock("a")
+                    .try_acquire()
+                    .await
+                    .unless_busy()
+                    .unwrap_err(),
+                command,
+            );
         }
         "cluster" => {
             let url = url.replace("redis:", "redis-cluster:").replace("/3", "");

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use leasehold::{Client, Cron, ErrorKind, Guard, JobCall, Renew, backend::health::Verdict};
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::Proxy,
     servers::{Data, RedisServer},
 };
@@ -100,10 +101,7 @@ async fn every_lock_type_survives_a_crash() {
         assert!(seconds_left(&server, "kept") > 400, "its minimum hold");
         let rival = connect(&server.url()).await;
         for name in ["mutex", "book", "pool", "fixed", "{x}/a", "{x}/b", "leader"] {
-            assert!(
-                rival.lock(name).try_acquire().await.unwrap().is_none(),
-                "{name}"
-            );
+            assert!(rival.lock(name).try_acquire().await.was_busy(), "{name}");
         }
         let token = guards[0].fencing_token();
         for guard in guards {
@@ -169,7 +167,12 @@ async fn nothing_is_granted_until_a_holder_has_had_time_to_reconnect() {
     proxy.refuse();
     server.restart(Data::Kept);
     let rival = connect(&(server.url() + SLOW_GRACE)).await;
-    let error = rival.lock("a").try_acquire().await.unwrap_err();
+    let error = rival
+        .lock("a")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, "has restarted");
     proxy.recover();
     until_restored(&rival, &guard).await;
@@ -198,7 +201,7 @@ async fn calls_succeed_across_a_grace_period() {
         tokio::join!(short.acquire(), plain.try_acquire(), both.try_acquire());
     assert!(began.elapsed() > Duration::from_millis(2900));
     short.unwrap().check().unwrap();
-    assert!(plain.unwrap().is_some() && both.unwrap().is_some());
+    drop((plain.unwrap(), both.unwrap()));
 }
 
 /// It holds nothing, but a holder that it has met may need longer to reconnect.

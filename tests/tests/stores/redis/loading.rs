@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, backend::redis::Config};
-use leasehold_testkit::{platform::require_that, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, platform::require_that, servers::RedisServer};
 
 use super::peer::{LONG, Peer, SOON, until};
 use crate::common::connect_with_defaults;
@@ -53,7 +53,12 @@ async fn b30_a_loading_server_says_so_and_has_lost_nothing() {
         assert_eq!(failure.kind(), ErrorKind::Unavailable, "{failure}");
         assert!(failure.to_string().contains("loading"), "{failure}");
     }
-    let tried = client.lock("other").try_acquire().await.unwrap_err();
+    let tried = client
+        .lock("other")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(tried.kind(), ErrorKind::Unavailable, "{tried}");
     assert!(tried.to_string().contains("loading"), "{tried}");
     guard.check().unwrap();
@@ -73,7 +78,7 @@ async fn b30_a_loading_server_says_so_and_has_lost_nothing() {
     peer.assert_renews(&lease).await;
     let waited = tokio::time::timeout(SOON, waits).await.expect("in time");
     waited.unwrap().unwrap().release().await.unwrap();
-    assert!(client.lock("held").try_acquire().await.unwrap().is_none());
+    assert!(client.lock("held").try_acquire().await.was_busy());
     guard.check().unwrap();
     guard.release().await.unwrap();
     peer.release(&lease.0).await.unwrap();

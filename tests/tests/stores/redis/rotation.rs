@@ -8,7 +8,10 @@ use std::{
 };
 
 use leasehold::ClientBuilder;
-use leasehold_testkit::servers::{RedisCluster, RedisServer, SentinelSet};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{RedisCluster, RedisServer, SentinelSet},
+};
 
 use crate::common::{SOON, enqueue, patient, retry, until};
 
@@ -21,7 +24,7 @@ pub(super) async fn survive(builder: ClientBuilder, url: &str, rotate: impl Asyn
     let waiter = if url.starts_with("redlock") {
         // It lists no waiters.
         let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
-        assert!(other.lock("job").try_acquire().await.unwrap().is_none());
+        assert!(other.lock("job").try_acquire().await.was_busy());
         waiter
     } else {
         enqueue(&holder, lock).await

@@ -4,7 +4,10 @@ use leasehold::{
     ErrorKind,
     backend::{Event, Released, Renewed},
 };
-use leasehold_testkit::servers::{RedisServer, SentinelSet};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{RedisServer, SentinelSet},
+};
 
 use super::{
     failover::{self, Replaceable},
@@ -154,7 +157,7 @@ async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
     set.pause_sentinel(0);
     set.server(set.primary()).pause();
     let again = until(
-        async || client.lock("a").try_acquire().await,
+        async || client.lock("a").try_acquire().await.unless_busy(),
         |it| it.is_ok(),
     )
     .await;
@@ -201,7 +204,12 @@ async fn a_holder_stops_once_neither_sentinels_nor_replicas_confirm_its_primary(
     cut_off(1).await;
     let loss = tokio::time::timeout(ttl * 5, guard.lost()).await;
     assert_eq!(loss, Ok(leasehold::Loss::Expired));
-    let error = client.lock("c").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("c")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert!(error.to_string().contains("may be cut off"), "{error}");
     assert!(primary.cli(&["ROLE"]).starts_with("master"));
 }

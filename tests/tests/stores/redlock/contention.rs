@@ -6,6 +6,7 @@ use std::{
 };
 
 use leasehold::Client;
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::chaos::{Workload, grants, shares};
 use tokio::{sync::Barrier, task::JoinHandle};
 
@@ -134,7 +135,7 @@ async fn one_of_those_that_try_a_free_lock_at_once_gets_it() {
             let (lock, start) = (client.lock(format!("free {round}")), Arc::clone(&start));
             tokio::spawn(async move {
                 start.wait().await;
-                lock.try_acquire().await.unwrap()
+                lock.try_acquire().await.unless_busy().unwrap()
             })
         };
         let tries: Vec<_> = clients.iter().map(each).collect();

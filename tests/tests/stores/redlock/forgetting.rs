@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasehold::{Client, Renew};
-use leasehold_testkit::servers::Data;
+use leasehold_testkit::{UnlessBusy, servers::Data};
 
 use super::{Nodes, until};
 
@@ -26,7 +26,12 @@ async fn b20_a_node_that_restarted_empty_has_no_vote_until_all_it_forgot_is_over
     nodes.0.0[2].cli(&["DEL", "lock:forgotten"]);
     for _ in 0..20 {
         // Held, or no majority that may vote: never granted.
-        let asked = rival.lock("forgotten").with_ttl(TTL).try_acquire().await;
+        let asked = rival
+            .lock("forgotten")
+            .with_ttl(TTL)
+            .try_acquire()
+            .await
+            .unless_busy();
         assert!(
             !matches!(asked, Ok(Some(_))),
             "granted by a node that forgot: the nodes have {:?}, and the holder has {guard:?}",

@@ -9,6 +9,7 @@ use leasehold::{
 };
 use leasehold_core::Label;
 use leasehold_testkit::{
+    UnlessBusy,
     conformance::peer::{LONG, request},
     proxy::Proxy,
     servers::Data,
@@ -29,7 +30,7 @@ async fn works(clients: &[Client; 2], name: &str, last: &mut u64) {
         let guard = lock.with_wait(ttl / 2).acquire().await.unwrap();
         assert!(guard.fencing_token().get() > *last, "fencing tokens rise");
         *last = guard.fencing_token().get();
-        assert!(two.lock(name).try_acquire().await.unwrap().is_none());
+        assert!(two.lock(name).try_acquire().await.was_busy());
         guard.release().await.unwrap();
     }
 }
@@ -173,7 +174,7 @@ async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost(
     nodes.server(0).kill();
     nodes.server(1).kill();
     let asked = client.lock("other").with_renew(Renew::Never);
-    let refused = asked.try_acquire().await.unwrap_err();
+    let refused = asked.try_acquire().await.unless_busy().unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unavailable);
     let message = refused.to_string();
     nodes.assert_all_named(&message);

@@ -12,7 +12,7 @@ use leasehold::{
         redlock::{Redlock, Settings},
     },
 };
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::RedisServer};
 use leasehold_tests::{is_deep, topology};
 
 use crate::common::{SOON, connect_with_defaults, until};
@@ -74,7 +74,7 @@ impl Nodes {
     async fn votes_again(&self, at: usize, client: &Client) {
         until("the node votes again", async || {
             let lock = client.lock("votes again").with_ttl(Duration::from_secs(1));
-            if let Ok(Some(guard)) = lock.try_acquire().await {
+            if let Ok(Some(guard)) = lock.try_acquire().await.unless_busy() {
                 // It may be over by then on a busy machine.
                 let _ = guard.release().await;
             }

@@ -16,6 +16,7 @@ use leasehold::{
         redlock::{Redlock, Settings},
     },
 };
+use leasehold_testkit::UnlessBusy;
 use tokio::sync::mpsc;
 
 use super::Nodes;
@@ -180,7 +181,12 @@ async fn a_node_whose_clock_is_off_has_no_vote() {
     assert!(reason.contains("clock"), "{status:?}");
     guard.release().await.unwrap();
     nodes.server(1).kill();
-    let error = client.lock("clocks").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("clocks")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, "its clock is more than");
 }
 
@@ -204,7 +210,7 @@ async fn a_raise_without_an_answer_does_not_count() {
     let silent = client(&nodes, [None, Some(Oddity::SilentRaises), None]).await;
     let asked = silent.lock("raised").with_ttl(Duration::from_secs(5));
     assert!(
-        asked.try_acquire().await.unwrap().is_none(),
+        asked.try_acquire().await.was_busy(),
         "granted without the counter raised"
     );
     cycle(&usual.lock("raised")).await;

@@ -10,7 +10,10 @@ use leasehold::{
         redlock::{Redlock, Settings},
     },
 };
-use leasehold_testkit::servers::{Data, RedisServer};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{Data, RedisServer},
+};
 use leasehold_tests::topology;
 use tokio::sync::mpsc;
 
@@ -125,7 +128,12 @@ async fn no_majority_names_each_node_s_cause() {
 async fn a_node_that_just_started_has_no_vote_and_says_for_how_long() {
     let nodes = Nodes(topology::Redlock::unknown(3));
     let client = nodes.client().await;
-    let error = client.lock("new").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("new")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_error(&error, ErrorKind::Unavailable, EXCLUDED);
 }
 
@@ -153,6 +161,7 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
         .lock("first")
         .try_acquire()
         .await
+        .unless_busy()
         .unwrap_err();
     assert!(error.to_string().contains(EXCLUDED), "{error}");
 }
@@ -180,7 +189,14 @@ async fn one_odd_client_shuts_nobody_out() {
 async fn the_hint_is_about_what_prevents_a_quorum() {
     let mut new = topology::Redlock::unknown(3);
     let client = Client::connect(&new.url()).await.unwrap();
-    let refusal = async || client.lock("a").try_acquire().await.unwrap_err();
+    let refusal = async || {
+        client
+            .lock("a")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err()
+    };
     // In the message, which is all that a waiter logs.
     until("first-start is named", async || {
         refusal().await.to_string().contains("first-start")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, Renew};
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::RedisServer};
 
 use super::{EXCLUDED, Nodes, until};
 use crate::common::{assert_error, connect_with_defaults};
@@ -30,7 +30,12 @@ async fn a_server_that_is_reached_under_two_addresses_counts_once() {
     nodes.0.0[0].pause();
     // One server renews nothing, though two addresses lead to it; nor does it give or take a lock.
     until("the guard is lost", async || !guard.is_held()).await;
-    let error = rival.lock("other").try_acquire().await.unwrap_err();
+    let error = rival
+        .lock("other")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
@@ -58,7 +63,7 @@ async fn a_node_without_a_vote_counts_in_no_renewal_and_no_release() {
     // Two that have the lock, and no vote, are no majority with the third.
     forget(&nodes.0.0[1]);
     until("the guard is lost", async || !guard.is_held()).await;
-    let error = lock.try_acquire().await.unwrap_err();
+    let error = lock.try_acquire().await.unless_busy().unwrap_err();
     let message = error.to_string();
     assert!(message.contains(EXCLUDED), "{message}");
     drop(guard);
@@ -78,7 +83,7 @@ async fn a_release_needs_a_majority_of_those_that_vote() {
     }
     // It notices at the first request, and greets them anew.
     until("two have no vote", async || {
-        let _ = client.lock("other").try_acquire().await;
+        let _ = client.lock("other").try_acquire().await.unless_busy();
         // While it greets them, they do not answer.
         let Ok(status) = client.inspect("released").await else {
             return false;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasehold::{ErrorKind, Renew};
+use leasehold_testkit::UnlessBusy;
 
 use super::Nodes;
 use crate::redis::cost::calls;
@@ -70,7 +71,7 @@ async fn a_waiter_is_served_beside_a_loop_of_tries_on_its_client() {
                     guard.release().await.unwrap();
                 }
                 tokio::time::sleep(Duration::from_millis(15)).await;
-                held = lock.try_acquire().await.unwrap();
+                held = lock.try_acquire().await.unless_busy().unwrap();
             }
         };
         let guard = tokio::select! { biased;

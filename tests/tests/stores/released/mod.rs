@@ -7,8 +7,9 @@ use leasehold::{
     ErrorKind, FencingToken, Lease, Mode, Status,
     fence::{Claim, Fence},
 };
-use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble,
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{EtcdCluster, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble},
 };
 use leasehold_tests::{topology::shared, with_fence};
 use serde_json::{Value, json};
@@ -136,8 +137,8 @@ async fn a_redis_semaphore_whose_expiry_marks_its_holders_as_plain() {
     );
 
     let exports = client.semaphore("exports", 3);
-    let third = exports.try_acquire().await.unwrap();
-    assert!(third.is_some() && exports.try_acquire().await.unwrap().is_none());
+    let third = exports.try_acquire().await.unless_busy().unwrap();
+    assert!(third.is_some() && exports.try_acquire().await.was_busy());
 }
 
 #[test]
@@ -259,7 +260,12 @@ async fn check_locks(url: &str, format: &str) {
     let summaries: Value = locks.iter().map(summary).collect();
     assert_eq!(summaries, fixture["locks"], "{format}");
     for lock in &locks {
-        let guard = client.lock(&lock.name).try_acquire().await.unwrap();
+        let guard = client
+            .lock(&lock.name)
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap();
         assert!(guard.is_none(), "{} is taken", lock.name);
     }
     if fixture["jobs"].is_array() {

@@ -43,7 +43,7 @@ async fn attempt(store: &impl Backend, name: &str) -> Outcome {
 }
 
 async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
-    let guard = client.lock(name).try_acquire().await.unwrap().unwrap();
+    let guard = client.lock(name).try_acquire().await.unwrap();
     let token = guard.fencing_token();
     guard.release().await.unwrap();
     token

@@ -7,7 +7,7 @@ use leasehold::{
     },
     fence,
 };
-use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::MariadbServer};
 use leasehold_tests::topology::shared::mariadb;
 use sqlx::{AssertSqlSafe, Connection, MySqlConnection, Row};
 use tokio::task::JoinSet;
@@ -100,7 +100,13 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
         }
     }
     db.fail_next("UPDATE", 1213).await;
-    let both = db.client().await.lock_all(["a", "b"]).try_acquire().await;
+    let both = db
+        .client()
+        .await
+        .lock_all(["a", "b"])
+        .try_acquire()
+        .await
+        .unless_busy();
     assert!(both.unwrap().is_some());
 }
 
@@ -146,7 +152,7 @@ async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
     let sweep = tokio::spawn(async move { store.register().purge().await });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
     until("paused", async || db.count(paused).await == 1).await;
-    let guard = client.lock("hourly").try_acquire().await.unwrap().unwrap();
+    let guard = client.lock("hourly").try_acquire().await.unwrap();
     db.run("DO RELEASE_LOCK('sweep')").await;
     sweep.await.unwrap().unwrap();
     guard.release().await.unwrap();
@@ -213,7 +219,13 @@ async fn a_client_cut_off_in_a_transaction_does_not_block_the_name() {
          IF NEW.name = 'b' THEN DO GET_LOCK('cut', 60); END IF",
     )
     .await;
-    tokio::spawn(async move { cut_off.lock_all(["a", "b"]).try_acquire().await });
+    tokio::spawn(async move {
+        cut_off
+            .lock_all(["a", "b"])
+            .try_acquire()
+            .await
+            .unless_busy()
+    });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
     until("paused", async || db.count(paused).await == 1).await;
     proxy.lose_client();
@@ -313,7 +325,12 @@ async fn tokens_jump_once_for_an_announced_restore_and_the_floor_is_stored() {
 
     db.run(&EPOCH.replace("restored", "server jumps 1000"))
         .await;
-    let error = client.lock("x").try_acquire().await.unwrap_err();
+    let error = client
+        .lock("x")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert!(error.to_string().contains("keeps changing"), "{error}");
 }
 

@@ -7,6 +7,7 @@ use leasehold::{
     backend::{Backend, mysql, postgres},
 };
 use leasehold_testkit::{
+    UnlessBusy,
     servers::{MariadbServer, PostgresServer},
     sim::dice::Dice,
 };
@@ -152,8 +153,8 @@ async fn restore_lost_locks<S: Replicated>(mut servers: S) {
         released.release()
     );
     released.unwrap();
-    assert!(a.unwrap().is_none() && with_a.unwrap().is_none());
-    both.unwrap().expect("free").release().await.unwrap();
+    assert!(a.was_busy() && with_a.was_busy());
+    both.expect("free").release().await.unwrap();
     for guard in [kept, late] {
         let (name, token) = (guard.name().to_string(), guard.fencing_token());
         guard.release().await.unwrap();

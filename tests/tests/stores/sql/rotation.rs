@@ -12,7 +12,10 @@ use leasehold::backend::{
     mysql::{self, Mysql},
     postgres::{self, Postgres},
 };
-use leasehold_testkit::servers::{MariadbServer, PostgresServer};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{MariadbServer, PostgresServer},
+};
 use sqlx::{MySqlPool, PgPool};
 use tokio::task::JoinSet;
 
@@ -63,7 +66,12 @@ async fn follows_a_callback(url: &str, revoke: impl Fn(u32) + Sync, deny_writes:
     let counter = Arc::clone(&calls);
     let restless = client(url, move || 3 + counter.fetch_add(1, SeqCst) % 2).await;
     deny_writes();
-    let error = restless.lock("x").try_acquire().await.unwrap_err();
+    let error = restless
+        .lock("x")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
     assert!(calls.load(SeqCst) < 20, "{calls:?} calls");
 }

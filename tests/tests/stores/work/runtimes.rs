@@ -12,7 +12,7 @@ use leasehold::{
     },
     clock::Clock,
 };
-use leasehold_testkit::{deployments::Kind, on_deployments, servers::RedisServer};
+use leasehold_testkit::{UnlessBusy, deployments::Kind, on_deployments, servers::RedisServer};
 use tokio::{
     runtime::Handle,
     time::{sleep, timeout},
@@ -154,15 +154,15 @@ fn try_after_drop(kind: Kind) {
         for round in 0..20 {
             let lock = client.lock(format!("job/{round}"));
             drop(lock.acquire().await.unwrap());
-            assert!(lock.try_acquire().await.unwrap().is_some(), "{round}");
+            assert!(lock.try_acquire().await.was_granted(), "{round}");
             let both = client.lock_all([lock.name(), "other"]);
-            assert!(both.try_acquire().await.unwrap().is_some(), "{round}");
+            assert!(both.try_acquire().await.was_granted(), "{round}");
         }
         if client.capabilities().permits {
             let pool = client.semaphore("pool", 2);
             let _other = pool.acquire().await.unwrap();
             for round in 0..20 {
-                assert!(pool.try_acquire().await.unwrap().is_some(), "{round}");
+                assert!(pool.try_acquire().await.was_granted(), "{round}");
             }
         }
     });
@@ -176,7 +176,7 @@ async fn paused_time_waits_for_the_release_of_a_dropped_guard() {
     let tasks = Handle::current().metrics().num_alive_tasks();
     assert!(tasks > 1, "the client's tasks are on this runtime");
     for _ in 0..50 {
-        drop(lock.try_acquire().await.unwrap().expect("released"));
+        drop(lock.try_acquire().await.expect("released"));
         sleep(Duration::from_millis(1)).await;
     }
 }

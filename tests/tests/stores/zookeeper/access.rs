@@ -1,7 +1,7 @@
 //! Who may touch a lock's nodes.
 
 use leasehold::ErrorKind;
-use leasehold_testkit::servers::ZooKeeperEnsemble;
+use leasehold_testkit::{UnlessBusy, servers::ZooKeeperEnsemble};
 use leasehold_tests::{cluster::LONG, topology::shared};
 use zookeeper_client::{Acls, Client, CreateMode};
 
@@ -16,11 +16,16 @@ async fn b17_strangers_cannot_touch_what_only_its_creator_may() {
     let client = connect(&url("alice:wonder@")).await;
     let same = connect(&url("alice:wonder@")).await;
     let guard = client.lock("a").acquire().await.unwrap();
-    assert!(same.lock("a").try_acquire().await.unwrap().is_none());
+    assert!(same.lock("a").try_acquire().await.was_busy());
     let open = format!("zookeeper://{address}");
     for stranger in [url("mallory:wonder@"), open] {
         let stranger = connect(&stranger).await;
-        let error = stranger.lock("a").try_acquire().await.unwrap_err();
+        let error = stranger
+            .lock("a")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
         let owner = guard.owner().as_str();
         assert!(stranger.force_release("a", owner).await.is_err());
@@ -67,8 +72,18 @@ async fn only_a_missing_ancestor_needs_the_permission_to_create_it() {
     let _both = ours.lock_all(["b", "c"]).acquire().await.unwrap();
 
     let theirs = connect(&format!("zookeeper://{address}/teams/theirs")).await;
-    let error = theirs.lock("a").try_acquire().await.unwrap_err();
+    let error = theirs
+        .lock("a")
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
-    let error = theirs.lock_all(["b", "c"]).try_acquire().await.unwrap_err();
+    let error = theirs
+        .lock_all(["b", "c"])
+        .try_acquire()
+        .await
+        .unless_busy()
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
 }

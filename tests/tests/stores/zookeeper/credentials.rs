@@ -3,7 +3,10 @@
 use std::{fs, time::Duration};
 
 use leasehold::ErrorKind;
-use leasehold_testkit::servers::{Port, ZooKeeperEnsemble, ZooKeeperOptions};
+use leasehold_testkit::{
+    UnlessBusy,
+    servers::{Port, ZooKeeperEnsemble, ZooKeeperOptions},
+};
 use leasehold_tests::cluster::LONG;
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
@@ -94,7 +97,12 @@ async fn wrong_certificates_are_refused_and_a_right_one_is_a_creator() {
         pki.assert_refusals(&url).await;
         let guard = client.lock("a").acquire().await.unwrap();
         let stranger = connect(&ensemble.url()).await;
-        let error = stranger.lock("a").try_acquire().await.unwrap_err();
+        let error = stranger
+            .lock("a")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
         guard.release().await.unwrap();
     }
@@ -157,7 +165,7 @@ async fn a_new_process_works_beside_a_client_that_was_idle_through_a_rotation() 
     let guard = idle.lock("a").acquire().await.unwrap();
     let new = rotation.connect("1h").await;
     cycle(&new.lock("b")).await;
-    assert!(new.lock("a").try_acquire().await.unwrap().is_none());
+    assert!(new.lock("a").try_acquire().await.was_busy());
     guard.release().await.unwrap();
     // A refused try creates no node, so only this checks the ACL of the name.
     cycle(&new.lock("a")).await;
@@ -175,7 +183,7 @@ async fn a_busy_client_works_beside_one_that_was_idle_through_a_rotation() {
     idle.ping().await.unwrap();
     sleep(Duration::from_secs(3)).await;
     let guard = idle.lock("a").acquire().await.unwrap();
-    assert!(busy.lock("a").try_acquire().await.unwrap().is_none());
+    assert!(busy.lock("a").try_acquire().await.was_busy());
     guard.release().await.unwrap();
     cycle(&busy.lock("a")).await;
     leader.release().await.unwrap();

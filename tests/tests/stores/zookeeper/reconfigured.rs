@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, Guard};
 use leasehold_testkit::{
+    UnlessBusy,
     proxy::Proxy,
     servers::{ZooKeeperEnsemble, ZooKeeperOptions},
 };
@@ -98,7 +99,7 @@ async fn a_session_that_became_too_short_is_replaced_once_the_limit_is_raised_ag
         server.address(0)
     ))
     .await;
-    let attempt = async || client.lock("job").try_acquire().await;
+    let attempt = async || client.lock("job").try_acquire().await.unless_busy();
     server.restart_with(&ZooKeeperOptions {
         max_session: 20_000,
         ..ZooKeeperOptions::default()

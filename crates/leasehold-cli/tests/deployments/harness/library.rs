@@ -8,6 +8,7 @@ use std::{
 };
 
 use leasehold::{Client, ErrorKind, Guard};
+use leasehold_testkit::UnlessBusy;
 use tokio::{
     runtime::{Builder, Runtime},
     time::{sleep, timeout},
@@ -65,7 +66,7 @@ async fn attempt(shared: &Shared, worker: Worker, client: &Client) -> leasehold:
     let lock = client.lock(worker.lock).with_ttl(shared.ttl);
     let requested = now();
     let guard = match worker.role {
-        Role::Prober => lock.try_acquire().await?,
+        Role::Prober => lock.try_acquire().await.unless_busy()?,
         _ => Some(lock.with_wait(shared.wait()).acquire().await?),
     };
     match guard {

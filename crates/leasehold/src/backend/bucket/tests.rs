@@ -20,7 +20,7 @@ use object_store::{
 use tokio::time::sleep;
 
 use super::{Bucket, Config};
-use crate::{Client, clock::Clock, error::ErrorKind, random::Random};
+use crate::{Client, clock::Clock, error::ErrorKind, random::Random, terms::UnlessBusy};
 
 /// A provider that counts, and may have a fault.
 #[derive(Debug, Default)]
@@ -324,7 +324,7 @@ async fn concurrent_first_clients_connect_at_one_write_per_second() {
         let later = client(&provider, &clock, 5).await;
         assert_eq!(provider.counted(), (1, 2), "the result was recorded");
         for _ in 0..2 {
-            let guard = later.lock("a").try_acquire().await.unwrap().unwrap();
+            let guard = later.lock("a").try_acquire().await.unwrap();
             guard.release().await.unwrap();
         }
     }
@@ -346,11 +346,11 @@ async fn any_three_faults_in_a_row_give_no_false_answer_and_leave_nothing() {
             witness.inspect(&name).await.unwrap().holders.pop()
         };
         inject();
-        let guard = lock.try_acquire().await.map(Option::unwrap);
+        let guard = lock.try_acquire().await.unless_busy().map(Option::unwrap);
         assert!(holder().await.is_some() || guard.is_err(), "{script:?}");
         drop(guard);
         sleep(Duration::from_secs(10)).await;
-        let guard = lock.try_acquire().await.unwrap();
+        let guard = lock.try_acquire().await.unless_busy().unwrap();
         let guard = guard.unwrap_or_else(|| panic!("something is left: {script:?}"));
         inject();
         let _ = guard.extend(Duration::from_secs(600)).await;
@@ -427,7 +427,7 @@ async fn a_release_whose_retry_meets_the_next_holder_is_no_loss() {
     provider.script.lock().unwrap().push((503, true));
     let follow = async {
         sleep(Duration::from_millis(1)).await;
-        next.lock("a").try_acquire().await.unwrap()
+        next.lock("a").try_acquire().await.unless_busy().unwrap()
     };
     let (released, next) = tokio::join!(guard.release(), follow);
     assert!(released.is_ok() && next.is_some(), "{released:?}");

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     Client, ErrorKind, Loss,
     backend::{Event, FencingToken, memory::Memory},
+    terms::UnlessBusy,
 };
 
 /// A client on a bad line, and one on a good line to the same store.
@@ -128,7 +129,7 @@ async fn a_newer_grant_of_the_same_owner_ends_its_guard() {
     assert_eq!(shaky.released(), 0, "a push never starts a release");
     drop(guard);
     bad.driver().shared.pending.idle().await;
-    let next = good.lock("job").try_acquire().await;
+    let next = good.lock("job").try_acquire().await.unless_busy();
     assert!(next.expect("answered").is_some());
 }
 
@@ -208,7 +209,7 @@ async fn a_late_answer_about_the_writer_does_not_release_the_reader() {
     });
     tokio::time::sleep(Duration::from_secs(10)).await;
     reader.check().expect("renewed as a reader's");
-    let other = good.rw_lock("job").try_write().await;
+    let other = good.rw_lock("job").try_write().await.unless_busy();
     assert!(other.expect("answered").is_none());
     bad.shutdown(Duration::from_secs(1))
         .await

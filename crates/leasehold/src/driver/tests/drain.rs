@@ -8,7 +8,7 @@ use super::{
     client,
     shaky::{Call, InjectedFault, Shaky},
 };
-use crate::{Client, ErrorKind, JobOutcome, backend::memory::Memory};
+use crate::{Client, ErrorKind, JobOutcome, backend::memory::Memory, terms::UnlessBusy};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -78,7 +78,12 @@ async fn every_kind_of_acquisition_is_refused_at_once() {
     let (waited, _) = tokio::join!(biased; queued.acquire(), client.drain(Duration::ZERO));
     let errors = [
         waited.unwrap_err(),
-        client.lock("a").try_acquire().await.unwrap_err(),
+        client
+            .lock("a")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err(),
         client.lock_all(["a", "b"]).acquire().await.unwrap_err(),
         client.adopt(lease).await.unwrap_err(),
         (client.lock("a").once_per(MINUTE).call().await).unwrap_err(),

@@ -10,6 +10,7 @@ use crate::{
     Client, ErrorKind, Lease,
     backend::{Backend, Event, memory::Memory},
     driver::adoption_marker,
+    terms::UnlessBusy,
 };
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +39,11 @@ async fn a_late_push_does_not_release_a_lease_that_was_handed_over() {
     });
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(shaky.released(), 0);
-    let other = client(&memory).lock("job").try_acquire().await;
+    let other = client(&memory)
+        .lock("job")
+        .try_acquire()
+        .await
+        .unless_busy();
     assert!(other.expect("answered").is_none(), "two hold the lock");
     taken.release().await.expect("held");
 }

@@ -140,7 +140,7 @@ async fn a_grant_that_is_not_delivered_leaves_no_minimum_hold() {
     let client = client.expect("a runtime is there");
     let lock = client.lock("job").with_min_hold(60 * SECOND);
     for is_delivered in [false, true] {
-        let guard = lock.try_acquire().await.expect("answered").expect("free");
+        let guard = lock.try_acquire().await.expect("free");
         if is_delivered {
             guard.deliver();
         }

@@ -6,7 +6,7 @@ use super::{
     client,
     shaky::{Call, InjectedFault, Shaky},
 };
-use crate::{Client, Drift, ErrorKind, Loss, Renew, backend::memory::Memory};
+use crate::{Client, Drift, ErrorKind, Loss, Renew, backend::memory::Memory, terms::UnlessBusy};
 
 #[tokio::test(start_paused = true)]
 async fn limits_of_any_size_are_taken_or_refused_without_a_panic() {
@@ -46,7 +46,7 @@ async fn a_drift_that_leaves_nothing_of_a_lease_is_told() {
     let drift = Drift::DEFAULT.with_forward_step(Duration::MAX);
     let builder = Client::builder().drift(drift);
     let client = builder.build(Memory::new()).expect("a runtime is there");
-    let told = client.lock("job").try_acquire().await;
+    let told = client.lock("job").try_acquire().await.unless_busy();
     assert_eq!(
         told.expect_err("no validity").kind(),
         ErrorKind::Unavailable
@@ -64,7 +64,7 @@ async fn b07_the_shortest_lease_on_a_slow_line_is_held_or_given_back() {
             Call::Acquire,
             InjectedFault::Late(Duration::from_millis(millis)),
         );
-        match lock.try_acquire().await {
+        match lock.try_acquire().await.unless_busy() {
             Ok(guard) => {
                 let guard = guard.expect("free");
                 assert!(guard.remaining() >= Duration::from_millis(10));
@@ -76,7 +76,11 @@ async fn b07_the_shortest_lease_on_a_slow_line_is_held_or_given_back() {
                 assert_eq!(error.kind(), ErrorKind::Unavailable);
             }
         }
-        let other = client(&shaky.memory).lock("job").try_acquire().await;
+        let other = client(&shaky.memory)
+            .lock("job")
+            .try_acquire()
+            .await
+            .unless_busy();
         drop(other.expect("answered").expect("given back"));
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

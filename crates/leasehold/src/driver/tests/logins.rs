@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{task::JoinSet, time::sleep};
 
 use super::{client, shaky::Shaky};
-use crate::{Client, ErrorKind, backend::memory::Memory, random::Random};
+use crate::{Client, ErrorKind, backend::memory::Memory, random::Random, terms::UnlessBusy};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,12 @@ async fn refuse(calls: u32, span: Duration) -> (usize, usize, Duration) {
     store.refuse_logins(true);
     let begun = client.clock().now();
     for _ in 0..calls {
-        client.lock("other").try_acquire().await.unwrap_err();
+        client
+            .lock("other")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap_err();
     }
     client.clock().sleep_until(begun.after(span)).await;
     let refused = store.refuse_logins(false);

@@ -5,7 +5,9 @@ use std::time::Duration;
 use tokio::{task::JoinSet, time::sleep};
 
 use super::shaky::{Call, InjectedFault, Shaky};
-use crate::{Client, Error, ErrorKind, Guard, backend::memory::Memory, random::Random};
+use crate::{
+    Client, Error, ErrorKind, Guard, backend::memory::Memory, random::Random, terms::UnlessBusy,
+};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -88,7 +90,7 @@ async fn multi_locks_are_held_back_too() {
     let mut tasks = JoinSet::new();
     for number in 0..3000 {
         let lock = client.lock_all([format!("a-{number}"), format!("b-{number}")]);
-        tasks.spawn(async move { lock.try_acquire().await });
+        tasks.spawn(async move { lock.try_acquire().await.unless_busy() });
     }
     let _taken = tasks.join_all().await;
     sleep(2 * TTL).await;

@@ -6,7 +6,7 @@ use super::{
     client,
     shaky::{Call, InjectedFault, Shaky},
 };
-use crate::{Client, Semaphore, backend::memory::Memory};
+use crate::{Client, Semaphore, backend::memory::Memory, terms::UnlessBusy};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -25,7 +25,13 @@ async fn waiting_tries(client: &Client, pool: &Semaphore, permits: u32, count: u
     for _ in 0..count {
         let (client, pool) = (client.clone(), pool.clone());
         tries.push(tokio::spawn(async move {
-            assert!(pool.try_acquire_many(permits).await.unwrap().is_none());
+            assert!(
+                pool.try_acquire_many(permits)
+                    .await
+                    .unless_busy()
+                    .unwrap()
+                    .is_none()
+            );
             client.clock().now() > begun
         }));
     }
@@ -41,13 +47,19 @@ async fn every_kind_of_try_follows_the_drops_before_it() {
     let client = client(&Memory::new());
     let lock = client.rw_lock("a");
     drop((lock.read().await.unwrap(), lock.read().await.unwrap()));
-    assert!(lock.try_write().await.unwrap().is_some());
-    assert!(lock.try_read().await.unwrap().is_some());
+    assert!(lock.try_write().await.unless_busy().unwrap().is_some());
+    assert!(lock.try_read().await.unless_busy().unwrap().is_some());
     let both = client.lock_all(["a", "b"]);
     let pool = client.semaphore("b", 2);
-    assert!(both.try_acquire().await.unwrap().is_some());
-    assert!(pool.try_acquire_many(2).await.unwrap().is_some());
-    assert!(pool.try_acquire().await.unwrap().is_some());
+    assert!(both.try_acquire().await.unless_busy().unwrap().is_some());
+    assert!(
+        pool.try_acquire_many(2)
+            .await
+            .unless_busy()
+            .unwrap()
+            .is_some()
+    );
+    assert!(pool.try_acquire().await.unless_busy().unwrap().is_some());
     drop(both.with_wait(Duration::ZERO).acquire().await.unwrap());
 }
 
@@ -62,7 +74,7 @@ async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
         drop(both.acquire().await.unwrap());
         let begun = client.clock().now();
         for _ in 0..2 {
-            assert!(both.try_acquire().await.unwrap().is_none());
+            assert!(both.try_acquire().await.unless_busy().unwrap().is_none());
             assert_eq!(client.clock().now() - begun, expected, "{fault:?}");
         }
     }
@@ -74,8 +86,16 @@ async fn a_try_waits_for_no_release_that_is_not_in_its_way() {
     let lock = client.rw_lock("a");
     drop(lock.read().await.unwrap());
     let begun = client.clock().now();
-    assert!(lock.try_read().await.unwrap().is_some());
-    assert!(client.lock("b").try_acquire().await.unwrap().is_some());
+    assert!(lock.try_read().await.unless_busy().unwrap().is_some());
+    assert!(
+        client
+            .lock("b")
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap()
+            .is_some()
+    );
     assert_eq!(client.clock().now(), begun);
 }
 
@@ -85,7 +105,7 @@ async fn a_try_takes_a_free_permit_without_waiting_for_a_release() {
     let pool = client.semaphore("a", 2);
     drop(pool.acquire().await.unwrap());
     let begun = client.clock().now();
-    assert!(pool.try_acquire().await.unwrap().is_some());
+    assert!(pool.try_acquire().await.unless_busy().unwrap().is_some());
     assert_eq!(client.clock().now(), begun);
 }
 
@@ -126,9 +146,9 @@ async fn a_try_follows_a_dropped_permit_that_is_in_its_way() {
     let pool = client.semaphore("a", 2);
     let held = pool.acquire().await.unwrap();
     for _ in 0..5 {
-        assert!(pool.try_acquire().await.unwrap().is_some());
+        assert!(pool.try_acquire().await.unless_busy().unwrap().is_some());
     }
     drop(held);
     let resized = client.semaphore("a", 3);
-    assert!(resized.try_acquire().await.unwrap().is_some());
+    assert!(resized.try_acquire().await.unless_busy().unwrap().is_some());
 }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     Client, ErrorKind, Guard, Lease, LockRequest,
     backend::{Backend, Event, Request, Wait, memory::Memory},
+    terms::UnlessBusy,
 };
 
 /// How long a release tries by default.
@@ -86,7 +87,11 @@ async fn a_late_push_does_not_overtake_a_release() {
         tokio::join!(biased; release, late);
         sleep(LIMIT).await;
         assert_eq!(shaky.released(), 1, "{way}");
-        let other = client(&memory).lock("job").try_acquire().await;
+        let other = client(&memory)
+            .lock("job")
+            .try_acquire()
+            .await
+            .unless_busy();
         assert!(other.expect("answered").is_none(), "{way}");
         assert_eq!(holder.driver().shared.registry.all().len(), 0, "{way}");
     }
@@ -232,7 +237,13 @@ async fn a_release_is_retried_for_as_long_as_its_crash_hold_lasts() {
         }
         sleep(5 * MINUTE).await;
         let next = client(&memory).lock("job").with_wait(MINUTE);
-        assert!(next.try_acquire().await.expect("answered").is_none());
+        assert!(
+            next.try_acquire()
+                .await
+                .unless_busy()
+                .expect("answered")
+                .is_none()
+        );
         shaky.break_off("other names");
         let _next = next.acquire().await.expect("free before the hold ends");
     }

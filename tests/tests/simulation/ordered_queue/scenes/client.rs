@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Error, Guard, JobOutcome, Renew};
+use leasehold_testkit::UnlessBusy;
 use leasehold_tests::ordered_queue::{
     Protocol,
     explorer::{Actor, TTL, World},
@@ -56,7 +57,10 @@ pub(super) async fn withdrawal(world: &World<impl Protocol>) {
     take_turn(&actor, lock.acquire()).await;
     sleep(TTL + millis(200)).await;
     world.begin_faults();
-    let guard = actor.call(lock.try_acquire()).await.flatten();
+    let guard = actor
+        .call(async { lock.try_acquire().await.unless_busy() })
+        .await
+        .flatten();
     release_after(&actor, guard, millis(100)).await;
     sleep(millis(100)).await;
     take_turn(&actor, lock.acquire()).await;
@@ -106,7 +110,9 @@ pub(super) async fn readers(world: &World<impl Protocol>) {
     let join_after = async |span| {
         let actor = world.actor();
         sleep(span).await;
-        actor.call(actor.rw_lock("a").try_read()).await
+        actor
+            .call(async { actor.rw_lock("a").try_read().await.unless_busy() })
+            .await
     };
     world.begin_faults();
     let _guards = join!(
@@ -137,10 +143,15 @@ pub(super) async fn two_names(world: &World<impl Protocol>) {
     let rival = world.actor();
     let both = actor.lock_all(["a", "b"]);
     world.begin_faults();
-    join!(actor.call(both.try_acquire()), async {
-        sleep(millis(100)).await;
-        rival.call(rival.lock("b").try_acquire()).await
-    });
+    join!(
+        actor.call(async { both.try_acquire().await.unless_busy() }),
+        async {
+            sleep(millis(100)).await;
+            rival
+                .call(async { rival.lock("b").try_acquire().await.unless_busy() })
+                .await
+        }
+    );
 }
 
 /// A hand-over follows an extension, which may still be in flight.

@@ -1,5 +1,7 @@
 //! Prisma's `?schema=public` and the plain URL name the same locks.
 
+use leasehold_testkit::UnlessBusy;
+
 use super::*;
 
 const TABLES: &str = "SELECT string_agg(schemaname, ' ') FROM pg_tables WHERE tablename = 'locks'";
@@ -25,7 +27,7 @@ async fn both_spellings_use_the_lock_table_that_exists() {
         let holder = connect(&urls[first]).await;
         let held = holder.lock("x").acquire().await.unwrap();
         let second = connect(&urls[1 - first]).await;
-        assert!(second.lock("x").try_acquire().await.unwrap().is_none());
+        assert!(second.lock("x").try_acquire().await.was_busy());
         held.release().await.unwrap();
         lock_and_release(&second, "x").await;
         assert_eq!(db.schemas_with_a_table().await, schema);

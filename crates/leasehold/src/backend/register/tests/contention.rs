@@ -11,7 +11,7 @@ use super::{
     sql::{ROUND_TRIP, Sql},
     *,
 };
-use crate::{Client, ErrorKind, Guard};
+use crate::{Client, ErrorKind, Guard, terms::UnlessBusy};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -187,7 +187,14 @@ async fn an_acquire_that_needs_more_permits_than_are_free_queues_without_a_backo
     let _waiter = tokio::spawn(async move { semaphore.acquire_many(292).await });
     sleep(10 * ROUND_TRIP).await;
     let overtaker = sql.client(9).semaphore("x", 300);
-    assert!(overtaker.try_acquire().await.unwrap().is_none());
+    assert!(
+        overtaker
+            .try_acquire()
+            .await
+            .unless_busy()
+            .unwrap()
+            .is_none()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -268,7 +275,7 @@ async fn contention_skips_a_try_and_leaves_a_release_unconfirmed() {
     // The release of the last reader would delete the row.
     let (reader, _other) = (lock.read().await.unwrap(), lock.read().await.unwrap());
     sql.0.losses.store(u32::MAX, Relaxed);
-    let tried = sql.client(2).rw_lock("x").try_read().await;
+    let tried = sql.client(2).rw_lock("x").try_read().await.unless_busy();
     std::assert_matches!(tried, Ok(None));
     let error = reader.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");

@@ -6,7 +6,7 @@ use leasehold_core::register::GracePeriod;
 use tokio::time::{Instant, sleep};
 
 use super::{sql::Sql, *};
-use crate::Renew;
+use crate::{Renew, terms::UnlessBusy};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,7 +24,7 @@ async fn holders_restore_their_locks_while_a_rival_waits() {
     let (released, a, b) = tokio::join!(released.release(), a.try_acquire(), brief.acquire());
     assert!(began.elapsed() >= GracePeriod::LENGTH);
     released.unwrap();
-    assert!(a.unwrap().is_none());
+    assert!(a.unless_busy().unwrap().is_none());
     b.unwrap().release().await.unwrap();
     unrenewed.release().await.unwrap();
 }

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{Client, backend::hedge::Context};
+use crate::{Client, backend::hedge::Context, terms::UnlessBusy};
 
 mod overload;
 mod unfinished_join;
@@ -191,7 +191,15 @@ async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() 
         guard.extend(60 * SECOND).await.unwrap();
         guard.release().await.unwrap();
         remote.lose(None);
-        assert!(client.lock("x").try_acquire().await.unwrap().is_some());
+        assert!(
+            client
+                .lock("x")
+                .try_acquire()
+                .await
+                .unless_busy()
+                .unwrap()
+                .is_some()
+        );
         assert_eq!(
             (client.clock().now() - begun).as_secs(),
             seconds,

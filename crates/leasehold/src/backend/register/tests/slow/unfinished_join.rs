@@ -1,7 +1,7 @@
 //! What a waiter is told whose time is up between its read and its write.
 
 use super::*;
-use crate::{ErrorKind, LockRequest};
+use crate::{ErrorKind, LockRequest, terms::UnlessBusy};
 
 const LATENCY: Duration = Duration::from_millis(1400);
 /// Long enough for a read, but not for a write after it.
@@ -127,6 +127,6 @@ async fn a_read_that_was_sent_before_the_call_does_not_count() {
         wait_for(&client, WAIT).await
     };
     let (tried, kind) = tokio::join!(lock.try_acquire(), later_call);
-    assert!(tried.unwrap().is_none());
+    assert!(tried.unless_busy().unwrap().is_none());
     assert_eq!(kind, ErrorKind::Ambiguous);
 }
