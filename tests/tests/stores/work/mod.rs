@@ -38,6 +38,7 @@ mod guide;
 mod last_poll;
 mod recipe;
 mod runtimes;
+mod service;
 mod shutdown;
 mod signals;
 
