@@ -51,6 +51,27 @@ async fn supavisor_s_refusals_are_told_from_its_outages() {
 }
 
 #[tokio::test]
+async fn an_unverified_server_gets_no_byte_of_the_password() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!(
+        "postgres://app:secret@{}/app",
+        listener.local_addr().unwrap()
+    );
+    let serve = async {
+        let (mut client, _) = listener.accept().await.unwrap();
+        client.read_exact(&mut [0; 8]).await.unwrap();
+        // It offers no TLS, and asks for a cleartext password.
+        client.write_all(b"NR\0\0\0\x08\0\0\0\x03").await.unwrap();
+        let mut received = Vec::new();
+        let _ = client.read_to_end(&mut received).await;
+        String::from_utf8_lossy(&received).into_owned()
+    };
+    let (connected, received) = tokio::join!(patient().connect(&url), serve);
+    assert!(received.contains("app") && !received.contains("secret"));
+    assert_error(&connected.unwrap_err(), ErrorKind::Denied, "cleartext");
+}
+
+#[tokio::test]
 async fn servers_that_cannot_carry_locks_are_named() {
     for (parameter, name) in [
         ("crdb_version\0CockroachDB CCL v24.1.0\0", "CockroachDB"),

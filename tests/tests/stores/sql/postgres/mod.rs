@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::*;
 
 mod claims;
+mod cleartext;
 mod fleet;
 mod schemas;
 mod startup;

@@ -74,7 +74,8 @@ fn security(url: &mut Url<'_>) -> Result<Security, Failure> {
     // An empty value counts as `true`.
     let switch = [("true ", Mode::VerifyFull), ("false", Mode::Prefer)];
     let switched = url.choice("ssl", &switch)?;
-    let mut mode = (url.choice("sslmode", &MODES)?.or(switched)).unwrap_or(Mode::Prefer);
+    let named_mode = url.choice("sslmode", &MODES)?;
+    let mut mode = named_mode.or(switched).unwrap_or(Mode::Prefer);
     let binding = (url.choice("channelBinding", &bindings)?).unwrap_or(ChannelBinding::Prefer);
     if binding == ChannelBinding::Require {
         mode = mode.max(Mode::Require);
@@ -99,6 +100,7 @@ fn security(url: &mut Url<'_>) -> Result<Security, Failure> {
     }
     let mut security = Security::new(mode, [ca, cert, key]);
     security.binding = binding;
+    security.allows_cleartext |= named_mode.is_some();
     Ok(security)
 }
 

@@ -37,6 +37,9 @@ const UNSUPPORTED: [(&str, &str, &str); 6] = [
 pub(crate) struct Security {
     pub(super) mode: Mode,
     pub(super) binding: ChannelBinding,
+    /// Whether a server on TCP may ask for the password itself. Under the default mode, anybody
+    /// on the way could read it or pose as the server.
+    pub(super) allows_cleartext: bool,
     tls: Tls,
     /// Nobody has named the client certificate: it is libpq's default file.
     is_cert_implied: bool,
@@ -57,7 +60,11 @@ impl Security {
         if options.is_ca_guessed && default_file("postgresql.key").is_some() {
             options.cert = options.ca.take();
         }
-        let mut mode = options.mode_or(options.mode.map_or_else(default_mode, Ok)?);
+        let named_mode = match options.mode {
+            None => mode_of_environment()?,
+            named => named,
+        };
+        let mut mode = options.mode_or(named_mode.unwrap_or(Mode::Prefer));
         if binding == ChannelBinding::Require {
             mode = mode.max(Mode::Require);
         }
@@ -88,6 +95,7 @@ impl Security {
         }
         Ok(Self {
             binding,
+            allows_cleartext: this.allows_cleartext || named_mode.is_some(),
             is_cert_implied,
             ..this
         })
@@ -106,6 +114,7 @@ impl Security {
         Self {
             mode,
             binding: ChannelBinding::Disable,
+            allows_cleartext: mode != Mode::Prefer,
             tls,
             is_cert_implied: false,
             findings: Vec::new(),
@@ -152,12 +161,9 @@ pub(super) const MODES: [(&str, Mode); 6] = [
     ("verify-full", Mode::VerifyFull),
 ];
 
-fn default_mode() -> Result<Mode, Failure> {
-    let default = match keyword("PGREQUIRESSL")? {
-        Some(it) if it.starts_with('1') => Mode::Require,
-        _ => Mode::Prefer,
-    };
-    Ok(choice_in("PGSSLMODE", &MODES)?.unwrap_or(default))
+fn mode_of_environment() -> Result<Option<Mode>, Failure> {
+    let is_required = keyword("PGREQUIRESSL")?.is_some_and(|it| it.starts_with('1'));
+    Ok(choice_in("PGSSLMODE", &MODES)?.or(is_required.then_some(Mode::Require)))
 }
 
 fn channel_binding(url: &mut Url<'_>) -> Result<ChannelBinding, Failure> {

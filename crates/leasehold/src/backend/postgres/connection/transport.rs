@@ -117,7 +117,9 @@ impl Attempt<'_> {
             config.options(options);
         }
         let is_logged_in = Arc::<AtomicBool>::default();
+        let may_reveal = server.security.allows_cleartext || server.is_socket();
         let stream = Stream {
+            withheld: (!may_reveal).then(|| cleartext_message(self.password)),
             socket: Graceful::new(socket),
             end_point,
             is_logged_in: Arc::clone(&is_logged_in),
@@ -133,6 +135,20 @@ impl Attempt<'_> {
             }),
         }
     }
+}
+
+/// The `PasswordMessage` of a cleartext login.
+fn cleartext_message(password: &str) -> Vec<u8> {
+    let length = (password.len() as u32 + 5).to_be_bytes();
+    [b"p", &length[..], password.as_bytes(), b"\0"].concat()
+}
+
+fn cleartext_refused() -> Failure {
+    let message = "the server asks for a cleartext password, and it is not verified";
+    Failure::new(ErrorKind::Denied, Sent::No, message).with_hint(
+        "set sslmode=verify-full in the URL or PGSSLMODE; on a trusted network set \
+         sslmode=require, or sslmode=disable for a local proxy",
+    )
 }
 
 async fn open(server: &Server) -> io::Result<(Box<dyn Socket>, Ends)> {
@@ -214,6 +230,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(super) struct Stream {
     socket: Graceful<Box<dyn Socket>>,
     end_point: Option<Vec<u8>>,
+    /// A message that is never sent. The driver has no setting that refuses a kind of login.
+    withheld: Option<Vec<u8>>,
     is_logged_in: Arc<AtomicBool>,
 }
 
@@ -259,6 +277,9 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.withheld.as_deref() == Some(bytes) {
+            return Poll::Ready(Err(io::Error::other(cleartext_refused())));
+        }
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 
