@@ -39,7 +39,7 @@ fn a_url_that_prisma_shares_can_keep_locks_out_of_its_schema() {
     server.sql("GRANT CREATE ON SCHEMA public TO app");
     let url = url(&[server.address()]);
     let prisma = format!("{url}?schema=public");
-    let before = token(&prisma, "invoice");
+    let before = token(&format!("{url}?leasehold_schema=public"), "invoice");
     let advice = leasehold(&prisma, "doctor");
     let said = String::from_utf8_lossy(&advice.stdout);
     assert!(said.contains("LEASEHOLD_SCHEMA=leasehold"), "{said}");

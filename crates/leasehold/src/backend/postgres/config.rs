@@ -60,7 +60,7 @@ impl Config {
     /// `~/.pgpass` ...). Options behind a `?`: `prefix`, and those of the connection, such as
     /// `sslmode` and `sslrootcert`. The schema is the first of the option `leasehold_schema`, the
     /// variable `LEASEHOLD_SCHEMA` and the option `schema`, which Prisma uses too. Without any, or
-    /// with only Prisma's `schema=public`, it is whichever of `leasehold` and `public` has the table.
+    /// with only Prisma's `schema=public`, it is `leasehold`, unless `public` has the table already.
     ///
     /// # Errors
     ///
@@ -68,9 +68,9 @@ impl Config {
     pub fn from_url(url: &str) -> Result<Self, Failure> {
         Url::read(url, "postgres postgresql", |url| {
             url.ignore(IGNORED);
-            let shared = url.take("schema")?;
+            // Prisma's default is no choice, and a migration tool would drop the table there.
+            let shared = url.take("schema")?.filter(|it| it != PUBLIC);
             let own = url.take("leasehold_schema")?.or_else(environment::schema);
-            let is_implied = own.is_none() && shared.as_ref().is_none_or(|it| it == PUBLIC);
             let has_timeout = url
                 .options
                 .iter()
@@ -82,9 +82,10 @@ impl Config {
             {
                 config.connect_timeout = timeout;
             }
-            config = config.with_schema(own.or(shared).as_deref().unwrap_or(Self::SCHEMA))?;
-            config.is_schema_implied = is_implied;
-            Ok(config)
+            match own.or(shared) {
+                Some(schema) => config.with_schema(&schema),
+                None => Ok(config),
+            }
         })
     }
 

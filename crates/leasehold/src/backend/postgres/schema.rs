@@ -33,7 +33,7 @@ const SHARED_SCHEMA: Check = Check::new(
     "a migration tool may drop the lock table, which allows two holders",
     "stop every client, wait until no lock or minimum hold is left and every cron job's deadline \
      has passed, drop the view who, the table locks and the sequence numbers, and start them all \
-     with LEASEHOLD_SCHEMA=leasehold, which overrides the ?schema=public of Prisma's URLs",
+     with LEASEHOLD_SCHEMA=leasehold, which overrides the ?schema= of Prisma's URLs",
 );
 
 /// What a client learns about a server when it checks the table.
@@ -366,7 +366,11 @@ fn not_created(cause: &Failure, config: &Config, create: &str) -> Failure {
     let message = format!("cannot create the table {}.locks: {cause}", config.schema);
     let failure = Failure::new(cause.kind(), Sent::No, message);
     match cause.kind() {
-        ErrorKind::Denied => failure.with_hint(ask_administrator(config, &format!("{create}\n"))),
+        ErrorKind::Denied => failure.with_hint(format!(
+            "set LEASEHOLD_SCHEMA for every client to a schema in which this role may create \
+             tables and that no migration tool manages, or {}",
+            ask_administrator(config, &format!("{create}\n"))
+        )),
         ErrorKind::Invalid => {
             failure.with_hint("choose another schema with ?leasehold_schema=NAME")
         }

@@ -230,7 +230,7 @@ async fn the_table_is_created_in_an_existing_schema() {
     };
     (0..12).map(start).collect::<JoinSet<_>>().join_all().await;
 
-    let public = format!("{url}?schema=public");
+    let public = format!("{url}?leasehold_schema=public");
     let error = patient().connect(&public).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
     db.run(error.hint().unwrap().split_once('\n').unwrap().1)

@@ -1,7 +1,5 @@
 //! Prisma's `?schema=public` and the plain URL name the same locks.
 
-use leasehold_testkit::UnlessBusy;
-
 use super::*;
 
 const TABLES: &str = "SELECT string_agg(schemaname, ' ') FROM pg_tables WHERE tablename = 'locks'";
@@ -20,18 +18,49 @@ impl Database {
 
 #[tokio::test]
 async fn both_spellings_use_the_lock_table_that_exists() {
-    // The first client chooses the schema in which the previous release looks for its URL.
-    for (first, schema) in ["leasehold", "public"].into_iter().enumerate() {
-        let mut db = Database::new(&format!("first_in_{schema}")).await;
-        let urls = db.spellings();
-        let holder = connect(&urls[first]).await;
-        let held = holder.lock("x").acquire().await.unwrap();
-        let second = connect(&urls[1 - first]).await;
-        assert!(second.lock("x").try_acquire().await.was_busy());
-        held.release().await.unwrap();
-        lock_and_release(&second, "x").await;
+    for (case, (first, schema)) in [
+        ("", "leasehold"),
+        ("?schema=public", "leasehold"),
+        ("?leasehold_schema=public", "public"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut db = Database::new(&format!("first_client_{case}")).await;
+        let holder = connect(&format!("{}{first}", db.url)).await;
+        let _held = holder.lock("x").acquire().await.unwrap();
+        for url in db.spellings() {
+            let second = connect(&url).await;
+            let refusal = second.lock("x").try_acquire().await.unwrap_err();
+            assert_eq!(refusal.kind(), ErrorKind::Busy, "{refusal}");
+            lock_and_release(&second, "y").await;
+        }
         assert_eq!(db.schemas_with_a_table().await, schema);
     }
+}
+
+#[tokio::test]
+async fn prisma_s_url_leaves_the_application_s_own_table_named_locks_alone() {
+    let mut db = Database::new("own_locks").await;
+    db.run("CREATE TABLE public.locks (door text)").await;
+    let [_, prisma] = db.spellings();
+    lock_and_release(&connect(&prisma).await, "x").await;
+    assert_eq!(db.number("SELECT count(*) FROM public.locks").await, 0);
+}
+
+#[tokio::test]
+async fn a_role_that_may_only_create_in_public_is_told_to_choose_a_schema() {
+    let mut db = Database::new("only_public").await;
+    db.run("CREATE ROLE prisma LOGIN; GRANT CREATE ON SCHEMA public TO prisma")
+        .await;
+    let [_, url] = db.spellings().map(|it| it.replace("postgres@", "prisma@"));
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+    let hint = error.hint().unwrap();
+    assert!(hint.contains("LEASEHOLD_SCHEMA"), "{hint}");
+    connect(&format!("{url}&leasehold_schema=public")).await;
+    lock_and_release(&connect(&url).await, "x").await;
+    assert_eq!(db.schemas_with_a_table().await, "public");
 }
 
 #[tokio::test]
@@ -48,8 +77,7 @@ async fn first_clients_with_both_spellings_create_one_lock_table() {
     let start = |url: String| async move { connect(&url).await.ping().await.unwrap() };
     let urls = db.spellings().into_iter().cycle().take(4);
     urls.map(start).collect::<JoinSet<_>>().join_all().await;
-    let schemas = db.schemas_with_a_table().await;
-    assert!(matches!(&*schemas, "leasehold" | "public"), "{schemas}");
+    assert_eq!(db.schemas_with_a_table().await, "leasehold");
 }
 
 #[tokio::test]
