@@ -30,6 +30,8 @@ pub(super) struct State {
     pub(super) second: u8,
     /// The next updates get 429, each with one of these values of `Retry-After`.
     pub(super) throttles: Vec<u64>,
+    /// Each 429 closes its connection, as that of a server that is shutting down.
+    pub(super) is_leaving: bool,
     /// When each update has arrived.
     pub(super) updates: Vec<Instant>,
     pub(super) requests: usize,
@@ -90,12 +92,17 @@ impl State {
             Ok(body) => (StatusCode::OK, body),
             Err(status) => (status, json!({ "kind": "Status" })),
         };
+        let connection = match self.is_leaving && retry_after.is_some() {
+            true => "close",
+            false => "keep-alive",
+        };
         let headers = [
             (
                 "date",
                 format!("Mon, 01 Jan 2024 00:00:{:02} GMT", self.second),
             ),
             ("retry-after", retry_after.unwrap_or(0).to_string()),
+            ("connection", connection.into()),
         ];
         (status, headers, body.to_string()).into_response()
     }

@@ -89,3 +89,17 @@ async fn a_renewal_and_a_release_do_not_wait_out_a_long_retry_after() {
     server.state().throttles = vec![60];
     guard.release().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_try_leaves_a_server_that_shuts_down_without_its_pause() {
+    let (server, client) = throttling(&[60]).await;
+    server.state().is_leaving = true;
+    let lock = client.lock("job");
+    lock.try_acquire().await.unwrap().release().await.unwrap();
+
+    // A proxy that closes after each 429 still gets its pause.
+    server.state().throttles = vec![60; 100];
+    let error = lock.try_acquire().await.unwrap_err();
+    assert_error(&error, ErrorKind::Unavailable, "throttled");
+    assert!(server.state().throttles.len() > 90);
+}

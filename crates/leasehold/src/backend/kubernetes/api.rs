@@ -12,7 +12,7 @@ use std::{
 use leasehold_core::{Instant, backoff::jittered};
 use reqwest::{
     Method, RequestBuilder, Response,
-    header::{ACCEPT, CONTENT_TYPE, DATE, RETRY_AFTER},
+    header::{ACCEPT, CONNECTION, CONTENT_TYPE, DATE, RETRY_AFTER},
 };
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -72,6 +72,8 @@ pub(super) struct Reply {
     /// In place of the body of a watch.
     pub(super) stream: Option<Response>,
     retry_after: Option<u64>,
+    /// A 429 that closes its connection: the server is shutting down, and sends its client elsewhere.
+    is_leaving: bool,
 }
 
 impl Request<'_> {
@@ -154,7 +156,7 @@ impl Api {
 
     async fn send_until_accepted(&self, request: &Request<'_>) -> Result<Reply, Failure> {
         self.reload_if_due().await;
-        let (mut retries, mut is_rechecked) = (0, false);
+        let (mut retries, mut moves, mut is_rechecked) = (0, 0, false);
         loop {
             let (session, reply) = self.exchange_unless_refused(request, is_rechecked).await?;
             let is_expected = request.expected.contains(&reply.status);
@@ -175,6 +177,7 @@ impl Api {
                         return Err(failure::starting(self, &reply));
                     }
                 }
+                429 if reply.is_leaving && moves < THROTTLE_RETRIES => moves += 1,
                 429 if retries < THROTTLE_RETRIES => {
                     retries += 1;
                     self.throttled.fetch_add(1, Ordering::Relaxed);
@@ -320,7 +323,11 @@ impl Api {
             let checkout = pools.checkout(&on_retired);
             let http = session.request(&checkout.client, request.method(), &request.path);
             let reply = transmit(http, request).await;
-            checkout.finish(&reply, |it| !it.is_connect() && !it.is_timeout());
+            match &reply {
+                // As after a reset, the pool's idle connections lead to the same server.
+                Ok(it) if it.is_leaving => checkout.finish(&Err::<(), ()>(()), |()| true),
+                _ => checkout.finish(&reply, |it| !it.is_connect() && !it.is_timeout()),
+            }
             reply
         });
         let Some(reply) = clock.within(limit, reply).await else {
@@ -346,6 +353,8 @@ async fn transmit(mut http: RequestBuilder, request: &Request<'_>) -> reqwest::R
         status: response.status().as_u16(),
         date: date.and_then(|it| Some(it.duration_since(UNIX_EPOCH).ok()?.as_secs())),
         retry_after: header(RETRY_AFTER).and_then(|it| it.parse().ok()),
+        is_leaving: response.status() == 429
+            && header(CONNECTION).is_some_and(|it| it.eq_ignore_ascii_case("close")),
         body: Value::Null,
         stream: None,
     };
