@@ -150,6 +150,24 @@ async fn replicas_are_noticed_without_the_command_role() {
     assert_error(&error, ErrorKind::Invalid, "has replicas");
 }
 
+/// Envoy answers with a list of its shards' replies.
+#[tokio::test]
+async fn an_unknown_reply_to_role_counts_as_a_refusal() {
+    let (primary, replica) = (RedisServer::start(), RedisServer::start());
+    let port = primary.address().port().to_string();
+    replica.cli(&["REPLICAOF", "127.0.0.1", &port]);
+    let wrap = |command: &mut Command| {
+        if command[0] == "ROLE" {
+            let script = "local it = { 'master', 0, {} } return { it, it, it }";
+            *command = ["EVAL", script, "0"].map(Into::into).into();
+        }
+    };
+    cycle(&connect(&speaking(&primary, wrap).await).await.lock("a")).await;
+    let url = speaking(&replica, wrap).await;
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Unavailable, "replica");
+}
+
 /// Each client meets the proxy anew, as each call of the CLI does. The runtime has one thread, so
 /// the log is complete.
 #[tokio::test]

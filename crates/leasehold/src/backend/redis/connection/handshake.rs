@@ -75,9 +75,10 @@ pub(super) async fn run(
     let [role, info, client_id, memory, cached, missing, epoch @ ..] = &replies[..] else {
         return Err(failure::garbage("too few replies"));
     };
-    let has_replicas = match refusal(role)? {
-        None => Some(check_role(role)?),
-        Some(_) => check_replication(connection).await?,
+    refusal(role)?;
+    let has_replicas = match check_role(role)? {
+        None => check_replication(connection).await?,
+        known => known,
     };
     let run = check_server(info, &config.topology)?;
     let mut missing = Missing::read(&load_scripts(connection, config, cached, missing).await?)?;
@@ -92,7 +93,7 @@ pub(super) async fn run(
     replica_counts.note(received, count_replicas(role).unwrap_or(0));
     let server = ServerInfo {
         client_id: number(client_id),
-        tells_role: array(role).is_some(),
+        tells_role: role_name(role) == Some("master"),
         can_evict: eviction.verdict == Verdict::Danger,
         epoch: match (epoch, &run) {
             ([key, time], Some(run)) => Epoch::of_key(key, time, run, received),
@@ -212,28 +213,33 @@ async fn send(
 }
 
 /// A replica answers reads as if it knew, and loses what is written to it. Answers whether there
-/// are replicas of this one.
-fn check_role(reply: &Value) -> Result<bool, Failure> {
-    let parts = array(reply).unwrap_or_default();
-    match parts.first().and_then(string) {
-        Some("master") => Ok(count_replicas(reply) > Some(0)),
+/// are replicas of this one; `None` after a refusal, or an unknown reply such as Envoy's list of
+/// its shards' replies.
+fn check_role(reply: &Value) -> Result<Option<bool>, Failure> {
+    match role_name(reply) {
+        Some("master") => Ok(Some(count_replicas(reply) > Some(0))),
         Some("slave") => Err(replica()),
         Some("sentinel") => Err(Failure::unsupported("the server is a Sentinel")
             .with_hint("use a redis-sentinel:// URL")),
-        _ => Err(failure::garbage(&format!("ROLE: {reply:?}"))),
+        _ => Ok(None),
     }
+}
+
+fn role_name(role: &Value) -> Option<&str> {
+    string(array(role)?.first()?)
 }
 
 /// `None` unless this is a primary's reply to `ROLE`.
 pub(super) fn count_replicas(role: &Value) -> Option<u32> {
-    array(array(role)?.get(2)?)?.len().try_into().ok()
+    let parts = array(role).filter(|_| role_name(role) == Some("master"))?;
+    array(parts.get(2)?)?.len().try_into().ok()
 }
 
 pub(super) fn is_replica(role: &Value) -> bool {
-    array(role).and_then(|it| string(it.first()?)) == Some("slave")
+    role_name(role) == Some("slave")
 }
 
-/// [`check_role`] for a server that refuses `ROLE`; `None` if it does not tell this way either.
+/// [`check_role`] for a server that does not answer `ROLE`; `None` if it does not tell this way either.
 async fn check_replication(
     connection: &mut MultiplexedConnection,
 ) -> Result<Option<bool>, Failure> {
