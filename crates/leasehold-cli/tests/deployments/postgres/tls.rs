@@ -263,6 +263,11 @@ fn certificates_as_the_postgresql_manual_creates_them() {
             site.url(&with_ca("require", &own.cert)),
             Connects,
         ),
+        Case::new(
+            "self-signed, and another CA file",
+            site.url("sslmode=verify-ca&sslrootcert=ISSUER"),
+            Refused("the CA file does not vouch for the server"),
+        ),
         Case::new("no subjectAltName", by_name, Refused("subjectAltName"))
             .differs("rustls does not match the common name"),
     ]);

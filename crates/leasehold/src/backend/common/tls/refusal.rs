@@ -52,9 +52,9 @@ const ALERTS: &Causes = &[
 const CERTIFICATES: &Causes = &[
     (
         "CaUsedAsEndEntity",
-        "the server's self-signed certificate is marked as a CA",
-        "the server's self-signed certificate is marked as a CA: create it again with \
-         -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:HOST",
+        "the CA file does not vouch for the server, whose certificate is self-signed or a CA's own",
+        "name that certificate itself as the CA file: ?ca= (Redis, etcd, ZooKeeper), \
+         ?sslrootcert= (SQL) or SSL_CERT_FILE; or have your CA issue one with CA:FALSE",
     ),
     (
         "UnsupportedCertVersion",

@@ -49,9 +49,11 @@ impl ServerCertVerifier for Verifier {
             // `openssl req -x509` marks a self-signed certificate as a CA. Its validity period was
             // checked before that was found.
             Err(error)
-                if host.is_ok()
-                    && self.pinned.contains(certificate)
-                    && error.to_string().contains("CaUsedAsEndEntity") => {}
+                if self.pinned.contains(certificate)
+                    && error.to_string().contains("CaUsedAsEndEntity") =>
+            {
+                host?
+            }
             chain => chain.and(host)?,
         }
         Ok(ServerCertVerified::assertion())
