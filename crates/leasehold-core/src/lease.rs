@@ -38,6 +38,22 @@ pub enum Renew {
     WhileProgress(Duration),
 }
 
+impl Renew {
+    fn cap(self, start: Instant) -> Instant {
+        match self {
+            Self::AtMost(span) => start.after(span),
+            Self::UntilReleased | Self::Never | Self::WhileProgress(_) => Instant::MAX,
+        }
+    }
+
+    const fn progress(self, start: Instant) -> Option<(Duration, Instant)> {
+        match self {
+            Self::WhileProgress(span) => Some((span, start)),
+            Self::UntilReleased | Self::Never | Self::AtMost(_) => None,
+        }
+    }
+}
+
 /// Why a lease ended before it was released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -151,20 +167,12 @@ impl Lease {
         dice: u64,
     ) -> Self {
         let Grant { ttl, first, .. } = grant;
-        let cap = match renew {
-            Renew::AtMost(span) => now.after(span),
-            Renew::UntilReleased | Renew::Never | Renew::WhileProgress(_) => Instant::MAX,
-        };
-        let progress = match renew {
-            Renew::WhileProgress(span) => Some((span, now)),
-            _ => None,
-        };
         let mut lease = Self {
             ttl,
             longest: ttl,
             drift,
             deadline: Instant::ORIGIN,
-            cap,
+            cap: renew.cap(now),
             covers_cap: false,
             state: State::Held,
             due: None,
@@ -173,7 +181,7 @@ impl Lease {
             doubted: Instant::ORIGIN,
             granted: now,
             confirmed: sent,
-            progress,
+            progress: renew.progress(now),
             stalled: false,
         };
         lease.prolong(sent, first);
@@ -387,6 +395,22 @@ impl Lease {
             self.stalled = false;
             self.plan(now);
         }
+    }
+
+    /// Replaces the policy, whose limit then counts from `now`.
+    ///
+    /// The deadline can only come closer. If the former policy has cut it short, it takes a renewal
+    /// to move it, because the store may not have been asked for more.
+    pub(crate) fn set_renew(&mut self, now: Instant, renew: Renew) {
+        self.cap = renew.cap(now);
+        self.progress = renew.progress(now);
+        self.renews = renew != Renew::Never;
+        self.stalled = false;
+        self.covers_cap = self.deadline >= self.cap;
+        self.deadline = self.deadline.min(self.cap);
+        // Repeated changes must not put a planned renewal off.
+        let latest = now.after((self.deadline - now) / 3);
+        self.plan(self.due.map_or(latest, |due| due.min(latest)));
     }
 
     /// Makes the planned renewal due at once, because the store may have deleted the lease.

@@ -108,6 +108,7 @@ impl Lifecycle {
             }
             Event::Check => self.check()?,
             Event::Progress => self.lease.progressed(now),
+            Event::SetRenew(renew) => self.check().map(|()| self.lease.set_renew(now, renew))?,
             Event::Complete(hold) => {
                 if matches!(self.phase, Phase::Held | Phase::Lost) {
                     self.terms.min_hold.get_or_insert(hold);

@@ -6,6 +6,7 @@ use std::{
 
 use leasehold_core::{
     FencingToken, Instant, Mode, Name, Owner, Ttl,
+    lease::Renew,
     lifecycle::{Event, Phase},
 };
 use tokio_util::sync::CancellationToken;
@@ -224,6 +225,12 @@ impl Guard {
     #[doc(hidden)] // for the Java package's schedulers
     pub fn hold_at_least(&self, hold: Duration) {
         self.caller.report(Event::Hold(hold));
+    }
+
+    /// Replaces the renewal policy, whose limit then counts from now.
+    #[doc(hidden)] // for the Python package's transactions
+    pub fn set_renew(&self, renew: Renew) {
+        self.caller.report(Event::SetRenew(renew));
     }
 
     /// The same lock for several tasks: released when the last clone is dropped, or by

@@ -241,3 +241,45 @@ fn a_renewal_without_an_answer_moves_no_deadline() {
     lease.renewed(sent, sent, Outcome::Failed, 0);
     assert_eq!(lease.deadline(), deadline);
 }
+
+#[test]
+fn a_lifted_limit_moves_the_deadline_only_through_a_renewal() {
+    let second = Duration::from_secs(1);
+    for limit in [
+        Renew::Never,
+        Renew::AtMost(2 * second),
+        Renew::WhileProgress(second / 10),
+    ] {
+        let mut lease = lease(limit);
+        if lease.begin_renewal(at(1_000)).is_some() {
+            lease.renewed(at(1_000), at(1_000), Outcome::Failed, 0);
+        }
+        let deadline = lease.deadline();
+        lease.set_renew(at(1_500), Renew::UntilReleased);
+        assert_eq!(lease.deadline(), deadline, "{limit:?}");
+        let due = lease.wake_at().expect("held").max(at(1_500));
+        assert!(due < deadline, "{limit:?}");
+        assert_eq!(lease.begin_renewal(due), Some(ttl(3_000)), "{limit:?}");
+        let good = Outcome::Answered(Renewed::Renewed(ttl(3_000)));
+        lease.renewed(due, due, good, 0);
+        assert_eq!(lease.observe(at(4_000)), State::Held, "{limit:?}");
+    }
+}
+
+#[test]
+fn a_new_limit_counts_from_the_change_of_policy() {
+    let mut lease = lease(Renew::UntilReleased);
+    lease.set_renew(at(500), Renew::AtMost(Duration::from_millis(200)));
+    assert_eq!(lease.observe(at(699)), State::Held);
+    assert_eq!(lease.observe(at(700)), State::Lost(Loss::Expired));
+    assert!(lease.has_reached_cap());
+}
+
+#[test]
+fn repeated_changes_of_policy_do_not_put_a_renewal_off() {
+    let mut lease = lease(Renew::UntilReleased);
+    for millis in (0..1_100).step_by(10) {
+        lease.set_renew(at(millis), Renew::UntilReleased);
+    }
+    assert_eq!(lease.begin_renewal(at(1_100)), Some(ttl(3_000)));
+}
