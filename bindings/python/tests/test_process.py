@@ -79,6 +79,16 @@ class Process(Case):
         command = [sys.executable, "-c", textwrap.dedent(script)]
         self.assertEqual(subprocess.check_output(command, text=True, timeout=TIMEOUT), "False\n")
 
+    def test_the_package_works_if_a_filter_makes_its_lazy_imports_eager(self):
+        script = """
+            import sys
+            sys.set_lazy_imports_filter(lambda *_: False)
+            import leasehold
+            leasehold.connect("memory:").locked("job")(print)("locked")
+        """
+        command = [sys.executable, "-c", textwrap.dedent(script)]
+        self.assertEqual(subprocess.check_output(command, text=True, timeout=TIMEOUT), "locked\n")
+
     def test_exit_releases_and_silently_ends_waiting_daemon_threads(self):
         script = """
             guard = locks.lock("job").acquire()

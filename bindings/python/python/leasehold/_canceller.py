@@ -1,20 +1,28 @@
 """Cancels the task of an `async with` block when its lock is lost."""
 
 import weakref
+from typing import Protocol
 lazy import asyncio
 
 from ._cancellation import Cancellation
 from ._errors import Lost
-lazy from ._guard import Guard
 
 # The tasks that a lost lock has cancelled in this turn of their loop.
 _just_cancelled: weakref.WeakSet[object] = weakref.WeakSet()
 
 
+class _Guard(Protocol):
+    @property
+    def remaining(self) -> float: ...
+    def check(self) -> None: ...
+    async def wait_lost_async(self) -> Lost | None: ...
+    def _unless_released(self, lost: Lost) -> Lost | None: ...
+
+
 class Canceller:
     """Cancels the current task when a lock is lost, as `asyncio.timeout` does at its deadline."""
 
-    def __init__(self, guard: Guard) -> None:
+    def __init__(self, guard: _Guard) -> None:
         if (task := asyncio.current_task()) is None:
             raise RuntimeError("`async with` on a lock must run inside an asyncio task")
         self._task = task
@@ -26,17 +34,17 @@ class Canceller:
         self._watcher: asyncio.Handle | asyncio.Task[None]
         self._watcher = task.get_loop().call_soon(self._start, guard)
 
-    def _start(self, guard: Guard) -> None:
+    def _start(self, guard: _Guard) -> None:
         self._watcher = self._task.get_loop().create_task(self._watch(guard))
         self._check_deadline(guard)
 
-    async def _watch(self, guard: Guard) -> None:
+    async def _watch(self, guard: _Guard) -> None:
         lost = await guard.wait_lost_async()
         if self._is_cancelling():
             await asyncio.sleep(0)  # the task receives that cancellation first
         self._cancel(lost)
 
-    def _check_deadline(self, guard: Guard) -> None:
+    def _check_deadline(self, guard: _Guard) -> None:
         """After a pause, an overdue timer runs before the task resumes. The watcher runs after."""
         try:
             guard.check()
