@@ -3,11 +3,15 @@
 use std::{
     fmt,
     pin::Pin,
-    sync::Mutex,
-    task::{Context, Poll, Waker, ready},
+    sync::{Arc, Mutex},
+    task::{Context, Poll, Wake, Waker, ready},
+    time::Duration,
 };
 
-use tokio::sync::oneshot;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::timeout,
+};
 
 use crate::{
     background,
@@ -101,6 +105,18 @@ impl Call {
         }
     }
 
+    /// Produces nothing as soon as the result is ready, or a text if that takes longer than `span`.
+    pub(crate) fn pending_after(&self, span: Duration) -> Self {
+        let ready = Arc::new(Ready::default());
+        self.wake_when_ready(&Arc::clone(&ready).into());
+        Self::spawn(async move {
+            Ok(match timeout(span, ready.0.notified()).await {
+                Ok(()) => Output::Nothing,
+                Err(_) => Output::Text("pending".into()),
+            })
+        })
+    }
+
     /// Takes the result, or arranges for `waker` to be woken once it is ready.
     pub fn poll(&self, waker: &Waker) -> Poll<Result<Output>> {
         let mut slot = self.result.get().map(lock);
@@ -126,6 +142,15 @@ impl Call {
 
     fn take_receipt(&self) -> Option<oneshot::Sender<()>> {
         self.receipt.get().and_then(|it| lock(it).take())
+    }
+}
+
+#[derive(Default)]
+struct Ready(Notify);
+
+impl Wake for Ready {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 

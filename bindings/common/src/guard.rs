@@ -7,10 +7,11 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use leasehold::{JobEnding, JobGuard, Mode, MultiGuard};
+use leasehold::{JobEnding, Mode};
 use serde_json::json;
 use tokio::sync::oneshot;
 
+pub(crate) use self::grant::Grant;
 use crate::{
     background,
     call::{Call, Output},
@@ -20,6 +21,9 @@ use crate::{
     fork::{ProcessLocal, lock},
     options::Options,
 };
+
+mod grant;
+mod kept;
 
 /// One or more held locks. Until it is [delivered](Self::deliver), dropping it cancels their
 /// acquisition or adoption. From then on they outlive it: the work may go on after the host has
@@ -46,21 +50,6 @@ pub enum Ending {
     Interrupted,
 }
 
-/// What the store granted.
-pub(crate) enum Grant {
-    Locks(MultiGuard),
-    Job(Box<JobGuard>),
-}
-
-impl Grant {
-    fn locks(&self) -> &MultiGuard {
-        match self {
-            Self::Locks(locks) => locks,
-            Self::Job(run) => run.locks(),
-        }
-    }
-}
-
 struct Held {
     grant: Grant,
     /// Only with a hook, and until the end of the hold is reported.
@@ -77,16 +66,13 @@ impl Guard {
         timeline: Option<Timeline>,
     ) -> Self {
         let token = |it: &leasehold::Guard| (it.name().as_str().into(), it.fencing_token().get());
-        let occurrence = grant
-            .locks()
-            .guards()
-            .first()
-            .and_then(leasehold::Guard::occurrence);
+        let occurrence = grant.each().next().and_then(leasehold::Guard::occurrence);
+        let ttl = grant.each().map(|it| it.ttl().get()).min();
         let occurrence = occurrence.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
         Self {
             occurrence: occurrence.map(|it| client.language.number(it)),
-            tokens: grant.locks().guards().iter().map(token).collect(),
-            ttl: client.language.number(grant.locks().ttl().get()),
+            tokens: grant.each().map(token).collect(),
+            ttl: client.language.number(ttl.unwrap_or_default()),
             client,
             held: ProcessLocal::new(Mutex::new(Some(Arc::new(Held {
                 grant,
@@ -110,7 +96,7 @@ impl Guard {
                 Grant::Job(run) => self
                     .check()
                     .inspect_err(|_| run.set_ending(JobEnding::NotStarted(None))),
-                Grant::Locks(_) => Ok(()),
+                Grant::Locks(_) | Grant::Borrowed(_) => Ok(()),
             });
         if let Err(mut lost) = delivered {
             // Only `close` releases a guard that nobody has yet.
@@ -166,13 +152,13 @@ impl Guard {
 
     /// The validity left, in the host's unit; zero unless the lock is held.
     pub fn remaining(&self) -> f64 {
-        let left = self.held().map(|it| it.grant.locks().remaining());
+        let left = self.held().map(|it| it.grant.remaining());
         self.client.language.number(left.unwrap_or_default())
     }
 
     /// Fails unless the lock is held.
     pub fn check(&self) -> Result<()> {
-        Ok(self.held()?.grant.locks().check()?)
+        Ok(self.held()?.grant.check()?)
     }
 
     /// Reports progress, and fails unless the lock is held.
@@ -187,8 +173,8 @@ impl Guard {
         let held = self.held();
         Call::spawn(async {
             let held = held?;
-            held.grant.locks().lost().await;
-            held.grant.locks().check()?;
+            held.grant.lost().await;
+            held.grant.check()?;
             Ok(Output::Nothing)
         })
     }
@@ -239,7 +225,7 @@ impl Guard {
         let held = self.held();
         Call::spawn(async move {
             let held = held?;
-            held.grant.locks().proclaim(&value).await?;
+            held.grant.first().proclaim(&value).await?;
             Ok(Output::Nothing)
         })
     }
@@ -261,7 +247,7 @@ impl Guard {
                 _ => {}
             }
             let timeline = held.take_timeline();
-            let outcome = held.grant.locks().finish().await.map_err(Failure::from);
+            let outcome = held.grant.finish().await.map_err(Failure::from);
             report_end(timeline, outcome.as_ref().err(), None, is_renewed);
             outcome.map(|()| Output::Nothing)
         };
@@ -272,7 +258,7 @@ impl Guard {
     /// If this fails at once, the guard is as it was. Otherwise the lock is released unless the
     /// caller takes the lease before it cancels the call or closes the client.
     pub fn hand_over(&self) -> Result<Call> {
-        if self.tokens.len() > 1 || matches!(self.held()?.grant, Grant::Job(_)) {
+        if self.tokens.len() > 1 || !matches!(self.held()?.grant, Grant::Locks(_)) {
             let message = "a multi-lock or a periodic job cannot be handed to another process";
             let hint = "acquire a plain lock for each name, and hand over each of them";
             return Err(Failure::new("invalid", message).with("hint", hint));
@@ -288,7 +274,7 @@ impl Guard {
             let timeline = held.take_timeline();
             // First, because only a hand-over that has been polled releases when it is dropped.
             let outcome = tokio::select! { biased;
-                outcome = held.grant.locks().guards()[0].hand_over() => Some(outcome),
+                outcome = held.grant.first().guards()[0].hand_over() => Some(outcome),
                 _ = &mut taken => None,
                 () = connection.closed.cancelled() => None,
             };
@@ -336,9 +322,9 @@ impl Guard {
         // The client must stay registered for the cleanup at exit.
         let (client, is_renewed) = (Arc::clone(&self.client), self.is_renewed);
         let keeper = async move {
-            held.grant.locks().lost().await;
+            held.grant.lost().await;
             if let timeline @ Some(_) = held.take_timeline() {
-                let lost = held.grant.locks().check().map_err(Failure::from).err();
+                let lost = held.grant.check().map_err(Failure::from).err();
                 report_end(timeline, lost.as_ref(), None, is_renewed);
             }
             drop(client);
@@ -393,7 +379,7 @@ impl std::fmt::Debug for Guard {
 
 impl Held {
     fn each(&self) -> impl Iterator<Item = &leasehold::Guard> + Send {
-        self.grant.locks().guards().iter()
+        self.grant.each()
     }
 
     fn take_timeline(&self) -> Option<Timeline> {

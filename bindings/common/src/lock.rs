@@ -142,6 +142,17 @@ impl Lock {
         Ok(self)
     }
 
+    /// Produces a guard without acquiring, from `kept` guards that have all the lock's names.
+    pub fn resume(&self, kept: &[&Guard]) -> Call {
+        Guard::resume(&self.client, &self.request, kept)
+    }
+
+    /// Watches `call`, an acquisition of this lock, for as long as the default wait lasts. Produces
+    /// a text if the call is still pending then. It does not lose its place in the queue.
+    pub fn overdue(&self, call: &Call) -> Call {
+        call.pending_after(self.request.default_wait())
+    }
+
     /// Produces a guard, or nothing if a job is not due or a non-`blocking` attempt finds the lock
     /// busy.
     pub fn acquire(&self, blocking: bool) -> Call {

@@ -123,7 +123,9 @@ fn python_transactions() {
     let mariadb = MariadbServer::start();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
         .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
-        .args(["transactions", "earlier_reads"]));
+        .args(["transactions_django", "transactions_kept"])
+        .args(["transactions_sqlalchemy", "transactions_process"])
+        .arg("earlier_reads"));
 }
 
 #[test]

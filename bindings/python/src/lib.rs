@@ -215,6 +215,17 @@ impl Lock {
     fn acquire(&self, blocking: bool) -> New<Call> {
         New(Call(self.0.acquire(blocking)))
     }
+
+    fn resume(&self, kept: &Bound<'_, PyTuple>) -> PyResult<New<Call>> {
+        let kept = kept.iter().map(|it| Ok(it.cast_into::<Guard>()?));
+        let kept = kept.collect::<PyResult<Vec<_>>>()?;
+        let kept: Vec<_> = kept.iter().map(|it| &it.get().0).collect();
+        Ok(New(Call(self.0.resume(&kept))))
+    }
+
+    fn overdue(&self, call: &Call) -> New<Call> {
+        New(Call(self.0.overdue(&call.0)))
+    }
 }
 
 #[pyclass(frozen)]
@@ -252,6 +263,10 @@ impl Guard {
 
     fn progress(&self) -> Option<New<Failure>> {
         self.0.progress().err().map(Failure::of)
+    }
+
+    fn outlive_block(&self) -> New<Self> {
+        New(Self(self.0.outlive_block()))
     }
 
     fn hand_over(&self) -> Outcome<Call> {

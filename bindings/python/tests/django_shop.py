@@ -29,7 +29,7 @@ def deposit_without_claim(request, pk):
 def rendering(view):
     def slow_view(request):
         response = view(request, 7)
-        time.sleep(0.02)  # between the release and the commit
+        time.sleep(0.02)  # between the end of the block and the commit
         return response
 
     return slow_view
@@ -61,11 +61,8 @@ class Deposits(TransactionTestCase):
     def test_a_claim_keeps_every_deposit(self):
         self.assertEqual(self.balance_after_40("/claimed"), 40)
 
-    def test_a_request_that_writes_without_a_claim_is_refused(self):
-        Account.objects.create(id=7, balance=0, fence=0)
-        with self.assertLogs("django.request"), self.assertRaisesRegex(leasehold.Invalid, "commit"):
-            Client().post("/unclaimed")
-        self.assertEqual(Account.objects.get().balance, 0)
+    def test_without_a_claim_the_lock_lasts_until_the_commit(self):
+        self.assertEqual(self.balance_after_40("/unclaimed"), 40)
 
     def test_a_claim_needs_atomic(self):
         with locks.lock("a") as guard, self.assertRaises(leasehold.Invalid) as caught:

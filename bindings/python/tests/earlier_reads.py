@@ -40,12 +40,43 @@ class EarlierReads(Bank):
         ]
         for number, read in enumerate(reads):
             self.session.refresh(self.account)
-            refused = self.assertRaisesRegex(Invalid, "Account .* call claim")
+            refused = self.assertRaisesRegex(Invalid, "Account .* call session.refresh")
             with self.subTest(number), refused, self.locks.lock("a"):
                 read().balance += 1
                 self.session.commit()
             self.session.rollback()
         self.assertEqual(self.balance(), 0)
+
+    def test_an_update_is_refused_after_its_block_too_and_each_commit_fails(self):
+        with self.locks.lock("a"):
+            self.session.get_one(Account, 7).balance += 1
+        for end in (self.session.flush, self.session.commit, self.session.commit):
+            self.assertRaisesRegex(Invalid, "before the lock", end)
+        self.session.rollback()
+        self.assertEqual((self.balance(), self.is_free("a")), (0, True))
+
+    def test_an_error_that_is_caught_still_fails_the_commit(self):
+        self.session.expire_on_commit = False
+        self.session.commit()
+        refused = self.assertRaisesRegex(Invalid, "before the lock")
+        with refused, self.session.begin(), self.locks.lock("a"):
+            self.session.get_one(Account, 7).balance += 1
+            self.assertRaises(Invalid, self.session.flush)
+        self.assertEqual(self.balance(), 0)
+
+    def test_an_object_that_was_not_read_under_the_lock_is_not_checked(self):
+        with self.locks.lock("a"):
+            self.account.balance += 1
+            self.session.commit()
+        self.assertEqual(self.balance(), 1)
+
+    def test_an_object_stays_current_while_its_transaction_keeps_the_lock(self):
+        self.session.commit()
+        for _ in range(3):
+            with self.locks.lock("a"):
+                self.session.scalar(sa.select(Account)).balance += 1
+        self.session.commit()
+        self.assertEqual(self.balance(), 3)
 
     def test_a_second_lock_is_refused_only_if_the_commit_expires_nothing(self) -> None:
         self.session.commit()
@@ -63,6 +94,7 @@ class EarlierReads(Bank):
             lambda _: self.session.expire_all(),
             lambda _: self.session.commit(),
             lambda _: self.session.get(Account, 7, populate_existing=True),
+            lambda _: (self.session.expire(self.account), self.account.balance),
         ]
         for reload in reloads:
             self.session.refresh(self.account)
@@ -228,7 +260,7 @@ class EarlierReads(Bank):
                     self.account = self.session.get_one(Account, 7)
                     self.locks.locked("a")(self.deposit)()
                 self.assertEqual(db.scalar(sa.select(Account.balance)), 1)
-                self.assertRaisesRegex(Invalid, "rolled back", db.commit)
+                self.assertRaisesRegex(Invalid, "before the lock", db.commit)
 
     def test_an_outer_transaction_in_another_database_excuses_nothing(self) -> None:
         other = sa.create_engine("sqlite://")
@@ -286,6 +318,45 @@ class SnapshotsOnMysql(Bank):
             session.commit()
         self.assertEqual(self.balance(), 6)
 
+    def test_plain_statements_lose_no_update_under_contention(self):
+        def deposit(new):
+            with new(self.default) as db:
+                db.scalar(sa.select(Account.id))
+                with self.locks.lock("a"):
+                    balance = db.scalar(sa.select(Account.balance))
+                    db.execute(sa.update(Account).values(balance=balance + 1))
+                db.commit()
+
+        for new in (Session, sa.Connection):
+            errors = self.contend(lambda new=new: deposit(new))
+            self.assertEqual([type(it) for it in errors], [Invalid] * 100)
+        self.assertEqual(self.balance(), 0)
+
+    def test_an_error_that_is_caught_still_fails_the_commit(self):
+        refused = self.assertRaisesRegex(Invalid, "READ COMMITTED")
+        with refused, Session(self.default) as session, session.begin():
+            session.scalar(sa.select(Account.id))
+            with self.locks.lock("a"):
+                session.get_one(Account, 7).balance += 1
+                self.assertRaises(Invalid, session.flush)
+        self.assertEqual(self.balance(), 0)
+
+    def test_a_second_lock_in_one_transaction_reads_the_snapshot_of_the_first(self):
+        with self.assertRaisesRegex(Invalid, "READ COMMITTED"), self.default.begin() as db:
+            for name in "ab":
+                with self.locks.lock(name):
+                    db.execute(sa.update(Account).values(balance=db.scalar(sa.select(Account.id))))
+
+    def test_a_snapshot_from_under_the_same_or_an_enclosing_lock_passes(self):
+        with self.default.begin() as db:
+            db.scalar(sa.select(1))
+            db.scalar(sa.select(Account.id).with_for_update())
+            for inner in "bc":
+                with self.locks.lock("a"), self.locks.lock(inner):
+                    balance = db.scalar(sa.select(Account.balance))
+                    db.execute(sa.update(Account).values(balance=balance + 1))
+        self.assertEqual(self.balance(), 2)
+
     def test_a_row_that_the_transaction_has_inserted_or_locked_passes(self) -> None:
         with Session(self.default) as session:
             session.scalar(sa.select(Account.id))
@@ -293,10 +364,15 @@ class SnapshotsOnMysql(Bank):
                 session.add(new := Account(id=8, balance=0))
                 session.flush()
                 for account in (new, session.get_one(Account, 7, with_for_update=True)):
-                    session.refresh(account, None if account is new else ["lazy"])
                     account.balance += 1
                 session.commit()
         self.assertEqual(self.balance(), 2)
+
+    def test_a_test_s_outer_transaction_is_refused_only_if_it_commits(self):
+        with self.default.connect() as db:
+            db.scalar(sa.select(Account.id))
+            self.deposit(db)
+            self.assertRaisesRegex(Invalid, "READ COMMITTED", db.commit)
 
     def test_a_claimed_transaction_passes(self) -> None:
         with Session(self.default) as session:

@@ -1,11 +1,15 @@
+import asyncio
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import redis
+import redis.asyncio
 from redis.exceptions import LockError, LockNotOwnedError
 
 from leasehold import Invalid, connect
-from leasehold.redis import Lock
+from leasehold.redis import AsyncLock, Lock
+from leasehold.testing import memory_store
 from support import REDIS, TIMEOUT, until
 
 
@@ -124,3 +128,81 @@ class DropIn(unittest.TestCase):
             with self.assertRaisesRegex((Invalid, redis.RedisError), r"absent\.pem"):
                 Lock(redis.from_url(tls, **{file: "absent.pem"}), "job").acquire(blocking=False)
         self.assertRaises(Invalid, self.lock().acquire, token="mine")
+
+    def test_the_memory_store_serves_a_fake_client_but_only_while_it_is_open(self):
+        with memory_store() as store:
+            lock = Lock(mock.Mock(), "job", timeout=5)
+            with lock:
+                self.assertTrue(store.inspect("job").holders and lock.owned() and lock.extend(5))
+                self.assertFalse(Lock(mock.Mock(), "job").acquire(blocking=False))
+        self.assertRaisesRegex(redis.RedisError, "cannot derive a URL", lock.acquire)
+
+    def test_each_class_names_the_other_for_the_other_kind_of_client(self):
+        self.assertRaisesRegex(TypeError, r"redis\.Lock", AsyncLock, self.redis, "job")
+        self.assertRaisesRegex(TypeError, "AsyncLock", Lock, redis.asyncio.from_url(REDIS), "job")
+
+
+class AsyncDropIn(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        self.redis = await self.enterAsyncContext(redis.asyncio.from_url(REDIS, db=3))
+
+    def lock(self, **options):
+        return self.redis.lock(self.id(), lock_class=AsyncLock, **options)
+
+    async def test_it_and_redis_py_exclude_each_other(self):
+        ours, theirs = self.lock(blocking_timeout=0.05), self.redis.lock(self.id())
+        async with ours:
+            self.assertTrue(await ours.owned())
+            self.assertFalse(await theirs.acquire(False))
+        async with theirs:
+            self.assertTrue(await ours.locked() and not await ours.owned())
+            self.assertFalse(await ours.acquire(False))
+            with self.assertRaises(LockError):
+                await ours.__aenter__()
+
+    async def test_tasks_may_share_one_object(self):
+        lock, steps = self.lock(), []
+
+        async def work():
+            async with lock:
+                steps.append("begins")
+                await self.redis.ping()
+                steps.append("ends")
+
+        await asyncio.gather(*(work() for _ in range(20)))
+        self.assertEqual(steps, ["begins", "ends"] * 20)
+
+    async def test_it_can_be_extended_and_handed_over(self):
+        first, second = self.lock(timeout=600), self.lock(timeout=600)
+        await first.acquire()
+        self.assertTrue(await first.extend(600) and await first.reacquire())
+        await second.adopt(await first.into_lease())
+        await second.extend(100)
+        self.assertAlmostEqual(await self.redis.ttl(self.id()), 1300, delta=TIMEOUT)
+        await second.release()
+
+    async def test_a_loss_raises_the_error_of_redis_py(self):
+        with self.assertRaises(LockNotOwnedError):
+            async with self.lock():
+                await self.redis.delete(self.id())
+        with self.assertLogs("leasehold"):
+            async with self.lock(raise_on_release_error=False):
+                await self.redis.delete(self.id())
+        with self.assertRaises(LockError):
+            await self.lock().release()
+
+    async def test_a_cancelled_waiter_and_a_cancelled_holder_leave_the_lock_free(self):
+        is_held = asyncio.Event()
+
+        async def work():
+            async with self.lock():
+                is_held.set()
+                await asyncio.Future()
+
+        tasks = [asyncio.create_task(work()) for _ in range(2)]
+        await is_held.wait()
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+        async with self.lock(blocking_timeout=5):
+            pass

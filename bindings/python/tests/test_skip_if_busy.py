@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import leasehold
 from leasehold import Busy, Unavailable
-from leasehold._errors import _from_json
+from leasehold._errors import from_json
 from support import REDIS, TIMEOUT, Case, until
 
 
@@ -32,7 +32,7 @@ class SkipIfBusy(Case):
         self.assertTrue(self.is_free("job/1"))
 
     def test_contention_is_busy_and_no_outage(self) -> None:
-        error = _from_json('{"code": "contended", "message": "every write lost"}')
+        error = from_json('{"code": "contended", "message": "every write lost"}')
         self.assertEqual((type(error), vars(error)["code"]), (Busy, "contended"))
 
     def test_it_waits_first_if_it_is_given_a_wait(self) -> None:

@@ -12,6 +12,15 @@ use crate::{
 /// The shortest default wait, before its jitter.
 const DEFAULT: Duration = Duration::from_secs(30);
 
+impl LockRequest {
+    /// How long the default wait would last, by this request's TTL alone.
+    #[doc(hidden)] // for the replacement of redis-py's lock, whose wait has no limit
+    #[must_use]
+    pub fn default_wait(&self) -> Duration {
+        Wait::outlasting(self.ttl.unwrap_or_default(), self, &Random::system()).limit
+    }
+}
+
 /// The wait of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wait {

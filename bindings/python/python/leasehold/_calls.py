@@ -12,7 +12,7 @@ import selectors
 import sys
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -22,6 +22,7 @@ lazy import asyncio  # slow to import, so it is loaded only by async calls
 from . import _native
 from ._errors import Error, checked
 
+type Wait = Callable[[_native.Call], Awaitable[Any]]
 type _Pending = dict[int, tuple[_native.Call, asyncio.Future[None]]]
 
 _STOP = 0  # the key that ends a relay thread
@@ -160,6 +161,27 @@ def _relay(
             _wait_readable(port.fileno())
         else:
             forward(key)
+
+
+async def wait_blocking(call: _native.Call) -> Any:
+    """`wait`, for a coroutine that serves blocking callers too. They run it with `complete`."""
+    return wait(call)
+
+
+def complete[T](coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that never suspends."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise RuntimeError("a blocking call has suspended")
+
+
+def has_running_loop() -> bool:
+    # Unlike `get_running_loop`, this raises nothing outside a loop, which is slow.
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    return bool(running_loop and running_loop())
 
 
 def lossy(text: str) -> str:

@@ -9,15 +9,15 @@ from typing import Any, Literal, Self, Unpack, overload
 lazy import asyncio
 
 from . import _native
-from ._calls import wait, wait_async
+from ._calls import Wait, complete, wait, wait_async, wait_blocking
 from ._connection import Connection
 from ._decorator import Job, SkippingDecorator, locked
 from ._election import Election
 from ._errors import checked
-from ._guard import Guard
+from ._guard import Guard, to_guard
+from ._hooks import install
 from ._jobs import JobRecord, to_records
-from ._lock import Lock
-from ._transactions import take_option
+from ._lock import Lock, take_option
 from ._types import (
     AdoptOptions,
     ClientOptions,
@@ -37,6 +37,7 @@ class Client:
 
     def __init__(self, url: str | EllipsisType = ..., **options: Unpack[ClientOptions]) -> None:
         self._connection = Connection(None if url is ... else _url(url), options)
+        install()  # early, to see the reads that precede the first lock
 
     def lock(self, *names: str, **options: Unpack[LockOptions]) -> Lock:
         """Describe a lock. Several names are acquired together, or not at all.
@@ -53,7 +54,7 @@ class Client:
             progress_within: Renew only while `Guard.progress` is called this often.
             renew: If False, the lock expires after `ttl` unless it is extended.
             label: Shown by `inspect` and `leasehold status`.
-            check_transaction: If False, the lock may end before Django or SQLAlchemy has committed
+            check_transaction: If False, the lock does not wait for Django or SQLAlchemy to commit
                 the writes made under it. Use it for a lock that protects something else.
         """
         for position, name in enumerate(names):
@@ -162,14 +163,17 @@ class Client:
 
         Raises `Busy` while another process has adopted it. The options are those of `lock`.
         """
-        others, checks = take_option(options)
-        return Guard(wait(checked(self._ready().adopt(_lease(lease), encode(others)))), checks)
+        return complete(self._adopt(lease, options, wait_blocking))
 
     async def adopt_async(self, lease: str, **options: Unpack[AdoptOptions]) -> Guard:
         """See `adopt`."""
+        return await self._adopt(lease, options, wait_async)
+
+    async def _adopt(self, lease: str, options: AdoptOptions, wait: Wait) -> Guard:
         others, checks = take_option(options)
-        call = checked(self._ready().adopt(_lease(lease), encode(others)))
-        return Guard(await wait_async(call), checks)
+        client, checks = self._ready(), checks and install()
+        native = await wait(checked(client.adopt(_lease(lease), encode(others))))
+        return to_guard(native, client, checks)
 
     def renew(self, lease: str, ttl: Duration | None = None) -> str:
         """Restart a lease's TTL, or raise it to `ttl`, without adopting it. Return the lease."""

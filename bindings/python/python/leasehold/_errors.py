@@ -59,11 +59,11 @@ _CLASSES: dict[str, type[Error]] = {
 def checked[T](result: T | Failure) -> T:
     """Raise the error that the native module has returned, if it is one."""
     if isinstance(result, Failure):
-        raise _from_json(result.json())
+        raise from_json(result.json())
     return result
 
 
-def _from_json(text: str) -> Exception:
+def from_json(text: str) -> Exception:
     fields = {key: value for key, value in json.loads(text).items() if value is not None}
     if fields["code"] == "type":
         return TypeError(fields["message"])

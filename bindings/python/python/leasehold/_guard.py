@@ -1,9 +1,7 @@
 """A held lock."""
 
 import json
-import sys
 import warnings
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import NoReturn, Self
 
@@ -12,7 +10,7 @@ from ._calls import is_exiting, wait, wait_async
 from ._canceller import Canceller
 from ._errors import Invalid, Lost, checked
 from ._fence_sql import explain_idle_timeout
-from ._transactions import watch, watching
+from ._holds import Hold
 from ._types import Duration, encode, string
 
 
@@ -22,13 +20,17 @@ class Guard:
     `with` and `async with` release it at the end of the block.
     """
 
-    __slots__ = ("__weakref__", "_canceller", "_native", "_released", "_writes")
+    __slots__ = ("__weakref__", "_canceller", "_holds", "_names", "_native", "_released")
 
-    def __init__(self, native: _native.Guard, check_transaction: bool) -> None:
-        self._writes = watch(native) if check_transaction else None
+    def __init__(
+        self, native: _native.Guard, holds: tuple[Hold, ...], names: tuple[str, ...] = ()
+    ) -> None:
+        """Without a framework there are no `holds`. `names` are those that it takes again."""
         if failure := native.deliver():
             checked(failure)
-        self._native = native
+        for hold in holds:
+            hold.enter()
+        self._native, self._holds, self._names = native, holds, names
         self._canceller: Canceller | None = None
         self._released = False
 
@@ -115,19 +117,16 @@ class Guard:
         It waits for the store for up to `call_timeout`, 5 s by default. If the store has not
         responded by then, the release is retried in the background.
 
-        Raises `Invalid` if Django or SQLAlchemy has not committed the writes made under the lock.
+        If Django or SQLAlchemy has not committed the writes made under it, the lock lasts until
+        that transaction ends.
         """
-        refusal = self._check_transactions(sys.exception())
-        wait(self._release(succeeded=not refusal))
-        if refusal:
-            raise refusal
+        for release in self._release(succeeded=True):
+            wait(release)
 
     async def release_async(self) -> None:
         """See `release`."""
-        refusal = self._check_transactions(sys.exception())
-        await wait_async(self._release(succeeded=not refusal))
-        if refusal:
-            raise refusal
+        for release in self._release(succeeded=True):
+            await wait_async(release)
 
     def into_lease(self) -> str:
         """Stop renewing without releasing, and return a lease for `Client.adopt` elsewhere.
@@ -141,52 +140,49 @@ class Guard:
         return str(await wait_async(self._hand_over()))
 
     def _hand_over(self) -> _native.Call:
-        call = checked(self._native.hand_over())
+        owner = self._holds[0].native if len(self._holds) == 1 else self._native
+        call = checked(owner.hand_over())
         self._released = True
-        if writes := self._writes:
-            writes.close()
+        self._detach()
         return call
 
-    def _release(self, *, succeeded: bool, error: BaseException | None = None) -> _native.Call:
-        self._released = True
-        if writes := self._writes:
-            writes.close()
-        return self._native.release(succeeded, isinstance(error, KeyboardInterrupt))
+    def _detach(self) -> None:
+        holds, self._holds = self._holds, ()
+        for hold in holds:
+            hold.detach()
 
-    def _check_transactions(self, error: BaseException | None) -> Invalid | None:
-        """The error for uncommitted writes, unless the work is failing with `error` anyway."""
-        writes = self._writes
-        if not (writes and writes.uses and self._native.is_exclusive()):
-            return None
-        refusal = writes.refusal()
-        if refusal and error is not None and error is not writes.earlier_error:
-            with suppress(AttributeError):  # a frozen dataclass
-                error.add_note(str(refusal))
-            return None
-        return refusal
+    def _release(
+        self, *, succeeded: bool, error: BaseException | None = None
+    ) -> list[_native.Call]:
+        """End the block, and return the releases that do not wait for a transaction."""
+        self._released = True
+        interrupted = isinstance(error, KeyboardInterrupt)
+        if not (holds := self._holds):
+            return [self._native.release(succeeded, interrupted)]
+        releases = [call for it in holds if (call := it.leave(self._names, succeeded, interrupted))]
+        if len(releases) < len(holds):
+            self._native = self._native.outlive_block()
+        self._holds = ()  # last, so that a call which a signal has interrupted can be repeated
+        return releases
 
     def _enter(self) -> None:
         checked(self._native.check())
-        if self._writes and self._writes not in watching.get():
-            # Another thread or task has acquired the lock.
-            self._writes.close()
-            self._writes = watch(self._native)
+        for hold in self._holds:
+            hold.enter()  # another thread or task may have acquired the lock
 
     def __enter__(self) -> Self:
         self._enter()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        refusal = self._writes and self._writes.uses and self._check_transactions(error)
         if error is not None:
             explain_idle_timeout(error)
         try:
-            wait(self._release(succeeded=error is None and not refusal, error=error))
+            for release in self._release(succeeded=error is None, error=error):
+                wait(release)
         except Lost as lost:
             if _yields_to_loss(error):
                 raise lost from error
-        if refusal:
-            raise refusal
 
     async def __aenter__(self) -> Self:
         if self._canceller:
@@ -197,26 +193,25 @@ class Guard:
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         canceller, self._canceller = self._canceller, None
-        refusal = self._writes and self._writes.uses and self._check_transactions(error)
         if error is not None:
             explain_idle_timeout(error)
-        release = self._release(succeeded=error is None and not refusal, error=error)
+        releases = self._release(succeeded=error is None, error=error)
         if canceller and canceller.is_loop_closed():
             return  # the task is being garbage-collected, and cannot wait
         cancelled_by = canceller.stop(error) if canceller else None
         try:
-            await wait_async(release)
+            for release in releases:
+                await wait_async(release)
         except Lost as lost:
             if _yields_to_loss(error):
                 raise lost from error
         if cancelled_by:
             raise cancelled_by from error
-        if refusal:
-            raise refusal
 
     def __del__(self) -> None:
         if getattr(self, "_released", True) or is_exiting():
             return
+        self._detach()
         if self._native.is_renewed() and self.held:
             names = ", ".join(map(repr, self.fencing_tokens))
             warnings.warn(
@@ -239,3 +234,11 @@ class Guard:
 def _yields_to_loss(error: BaseException | None) -> bool:
     """Whether `Lost` replaces the way a block ended. Ctrl-C and cancellation pass through."""
     return error is None or (isinstance(error, Exception) and not isinstance(error, Lost))
+
+
+def to_guard(
+    native: _native.Guard, client: _native.Client, checks: bool, is_reusable: bool = True
+) -> Guard:
+    """The guard of a new grant. `checks` says whether its lock waits for transactions."""
+    has_hold = checks and native.is_exclusive()
+    return Guard(native, (Hold(native, client, is_reusable),) if has_hold else ())

@@ -1,15 +1,18 @@
 """A lock that has not been acquired yet."""
 
 import sys
+import threading
 from collections.abc import Mapping
 from types import FrameType
 from typing import Any
 
 from . import _native
-from ._calls import wait, wait_async
+from ._calls import Wait, complete, has_running_loop, wait_async, wait_blocking
 from ._connection import Connection
-from ._guard import Guard
-from ._transactions import take_option, task_or_thread
+from ._errors import checked
+from ._guard import Guard, to_guard
+from ._holds import Hold, kept, take_again
+from ._hooks import install
 
 
 class Lock:
@@ -38,31 +41,67 @@ class Lock:
 
     def acquire(self) -> Guard:
         """Wait for the lock. Raise `Busy` or `Unavailable` when the option `wait` runs out."""
-        return Guard(wait(self._acquire(blocking=True)), self._checks)
+        guard: Guard = complete(self._acquire(wait_blocking, blocking=True))
+        return guard
 
     async def acquire_async(self) -> Guard:
         """See `acquire`."""
-        return Guard(await wait_async(self._acquire(blocking=True)), self._checks)
+        guard: Guard = await self._acquire(wait_async, blocking=True)
+        return guard
 
     def try_acquire(self) -> Guard | None:
         """Acquire the lock if it is free, and return None otherwise."""
-        native = wait(self._acquire(blocking=False))
-        return Guard(native, self._checks) if native else None
+        guard: Guard | None = complete(self._acquire(wait_blocking, blocking=False))
+        return guard
 
     async def try_acquire_async(self) -> Guard | None:
         """See `try_acquire`."""
-        native = await wait_async(self._acquire(blocking=False))
-        return Guard(native, self._checks) if native else None
+        guard: Guard | None = await self._acquire(wait_async, blocking=False)
+        return guard
 
-    def _acquire(self, *, blocking: bool) -> _native.Call:
+    async def _acquire(self, wait: Wait, *, blocking: bool) -> Any:
         client, native = self._native
         if self._connection.ready() is not client:
             # Decorators and module-level locks are created before a test switches the store.
-            _, native = self._connection.describe(*self._request)
-        return native.acquire(blocking)
+            client, native = self._connection.describe(*self._request)
+        checks = self._checks and install()
+        if kept and (holds := take_again(client, self._reusable_names())):
+            return await self._resume(native, holds, wait, blocking)
+        granted = await wait(native.acquire(blocking))
+        return granted and to_guard(granted, client, checks, checks and self._is_reusable())
+
+    async def _resume(
+        self, native: _native.Lock, reopened: dict[str, Hold], wait: Wait, blocking: bool
+    ) -> Guard | None:
+        """Acquire only the names that the caller's transaction has not kept."""
+        holds, guard = set(reopened.values()), None
+        try:
+            if missing := tuple(it for it in self._reusable_names() if it not in reopened):
+                client, rest = self._connection.describe("lock", (missing,), self._request[2])
+                if not (granted := await wait(rest.acquire(blocking))):
+                    return None
+                checked(granted.deliver())
+                holds.add(Hold(granted, client, is_reusable=True))
+            borrowed = await wait(native.resume(tuple(it.native for it in holds)))
+            guard = Guard(borrowed, tuple(holds), tuple(reopened))
+            return guard
+        finally:
+            for hold in () if guard else holds:
+                hold.native.outlive_block()
+                hold.leave(reopened, succeeded=True)
+
+    def _is_reusable(self) -> bool:
+        """A minimum hold and a job must refuse their own caller too."""
+        kind, _, options = self._request
+        return kind != "job" and not options.get("at_least")
+
+    def _reusable_names(self) -> tuple[str, ...]:
+        kind, (names, *_), _ = self._request
+        found: Any = (names,) if kind == "candidate" else names
+        return found if self._is_reusable() else ()
 
     def __enter__(self) -> Guard:
-        block = (sys._getframe(1), task_or_thread())
+        block = (sys._getframe(1), _task_or_thread())
         guard = self.acquire()
         self._blocks[guard] = block
         return guard
@@ -79,7 +118,7 @@ class Lock:
             raise
 
     async def __aenter__(self) -> Guard:
-        block = (sys._getframe(1), task_or_thread())
+        block = (sys._getframe(1), _task_or_thread())
         guard = await (await self.acquire_async()).__aenter__()
         self._blocks[guard] = block
         return guard
@@ -103,7 +142,7 @@ class Lock:
         blocks = self._blocks.copy()
         found = [it for it in blocks if blocks[it][0] is frame]
         if not found:
-            wrapper, context = frame.f_locals.get("self", frame), task_or_thread()
+            wrapper, context = frame.f_locals.get("self", frame), _task_or_thread()
             wrapped = [it for it in blocks if blocks[it][0].f_locals.get("self") is wrapper]
             candidates = wrapped or list(blocks)
             found = [it for it in candidates if blocks[it][1] == context or len(candidates) == 1]
@@ -126,3 +165,16 @@ class Lock:
         for guard in guards:
             del self._blocks[guard]
         return guards
+
+
+def take_option(options: Any) -> tuple[Any, bool]:
+    """Split `check_transaction` from the options that the native module validates."""
+    others = dict(options)
+    checks = others.pop("check_transaction", True)
+    if not isinstance(checks, bool):
+        raise TypeError("check_transaction must be a boolean")
+    return others, checks
+
+
+def _task_or_thread() -> object:
+    return (has_running_loop() and sys.modules["asyncio"].current_task()) or threading.get_ident()

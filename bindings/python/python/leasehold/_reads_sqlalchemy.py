@@ -1,171 +1,157 @@
-"""Refuses to update a row under a lock if SQLAlchemy answered its read with older values.
+"""Refuses to update an object under a lock if SQLAlchemy answered its read with older values.
 
-A session returns the objects that it has without reloading them, and MySQL's default isolation
-level answers from the snapshot of a transaction's first read.
+A session returns the objects that it already has without reloading them. SQLAlchemy numbers its
+queries, and an object's `runid` is that of the query which last loaded it.
 """
 
-import functools
-from collections.abc import Callable, Iterable
-from enum import Enum, auto
+from collections.abc import Collection, Iterator
+from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
-from sqlalchemy import engine, event, inspect, orm, sql
+from sqlalchemy import inspect
+from sqlalchemy.engine import Connection
+from sqlalchemy.orm import Session, loading
+from sqlalchemy.sql import ClauseElement
 
-from ._transactions import Writes, refused, watching
-
-
-class _Source(Enum):
-    """Where a read under a lock got an object's values."""
-
-    SESSION = auto()
-    QUERY = auto()
-    LOCKED_ROW = auto()
-    """The transaction has read it `FOR UPDATE`, or has inserted it."""
-    PROGRAM = auto()
-    """The program had already changed the attribute."""
+from ._holds import Hold, blocks, open_holds
+from ._hooks import wrap
+from ._sessions_sqlalchemy import sessions
+from ._transactions import refused
+from ._transactions_sqlalchemy import Changes, is_autocommit, roots
 
 
-# The source of each attribute. The key None stands for those without an entry.
-_Sources = dict[str | None, _Source]
+class _Earlier:
+    """An object that was loaded before a lock, and was queried or refreshed under it."""
 
-_sources: WeakKeyDictionary[Writes, WeakKeyDictionary[Any, _Sources]] = WeakKeyDictionary()
+    def __init__(self, state: Any) -> None:
+        self.runid = state.runid
+        self.keys = set(state.dict)
+        """The attributes that still have their values from before the lock."""
+        self.is_read = False
+        """Whether a query or `get` has returned it."""
 
-# For each connection, the locks around the beginning of its transaction.
-_begun_under: WeakKeyDictionary[Any, tuple[Writes, ...]] = WeakKeyDictionary()
-
-# For each SQLite connection, whether its outermost savepoint came without a BEGIN.
-_lacks_begin: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
-
-# The transactions that must fail at their commit, each with what makes its error.
-refusals: WeakKeyDictionary[Any, Callable[[], Exception]] = WeakKeyDictionary()
-
-
-def listen() -> None:
-    # Each query and each `get` looks here first, and no event reports that.
-    identity_map: Any = type(orm.Session().identity_map)
-    identity_map.get = _reporting(identity_map.get)
-    event.listen(orm.Mapper, "load", _on_load, raw=True)
-    event.listen(orm.Mapper, "refresh", _on_load, raw=True)
-    event.listen(orm.Mapper, "after_insert", _on_insert, raw=True)
-    event.listen(orm.Mapper, "before_update", _on_update, raw=True)
-    event.listen(engine.Engine, "begin", _on_begin)
-    event.listen(engine.Engine, "savepoint", _on_savepoint)
+    def update(self, state: Any) -> None:
+        """An attribute is expired before it is loaded again, except by `populate_existing`."""
+        self.keys = self.keys.intersection(state.dict) if state.runid == self.runid else set()
 
 
-def _sources_of(writes: Writes, state: Any) -> _Sources:
-    if writes not in _sources:
-        _sources.setdefault(writes, WeakKeyDictionary())
-    return _sources[writes].setdefault(state, {})
+class _Reads:
+    """What has been loaded under one lock."""
 
+    def __init__(self) -> None:
+        self.first_runid: int | None = None
+        self.earlier: WeakKeyDictionary[Any, _Earlier] = WeakKeyDictionary()
 
-def _reporting(get: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(get)
-    def wrapper(identity_map: Any, key: object, default: object = None) -> Any:
-        found = get(identity_map, key, default)
-        if found is not default:
-            for writes in watching.get():
-                # No query has loaded an object that the session inserted itself.
-                if writes.is_open and (state := inspect(found)).runid:
-                    _on_reuse(state, _sources_of(writes, state))
+    def is_earlier(self, state: Any) -> bool:
+        # No query has loaded an object that the session inserted itself.
+        return bool(state.runid) and (self.first_runid is None or state.runid < self.first_runid)
+
+    def see(self, state: Any) -> _Earlier | None:
+        if found := self.earlier.get(state):
+            found.update(state)
+        elif self.is_earlier(state):
+            found = self.earlier[state] = _Earlier(state)
         return found
 
-    return wrapper
+
+_reads: WeakKeyDictionary[Hold, _Reads] = WeakKeyDictionary()
+
+# The stale updates that were still unflushed when their blocks ended: a runid, and attributes.
+_unflushed: WeakKeyDictionary[Changes, dict[Any, tuple[int, set[str]]]] = WeakKeyDictionary()
 
 
-def _on_reuse(state: Any, sources: _Sources) -> None:
-    if None not in sources:
-        sources[None] = _Source.SESSION
-        for key in state.committed_state:
-            sources.setdefault(key, _Source.PROGRAM)
+def _reads_of(hold: Hold) -> _Reads:
+    return _reads.get(hold) or _reads.setdefault(hold, _Reads())
 
 
-def _on_load(state: Any, context: Any, keys: Iterable[str] | None = None) -> None:
-    for writes in watching.get():
-        if (
-            writes.is_open
-            and (sources := _sources_of(writes, state)).get(None) is not _Source.LOCKED_ROW
-        ):
-            locks_row = getattr(getattr(context, "query", None), "_for_update_arg", None)
-            source = _Source.QUERY if locks_row is None else _Source.LOCKED_ROW
-            if keys is None:
-                sources.clear()
-            sources.update(dict.fromkeys([None] if keys is None else keys, source))
+def _load(method: Any, cursor: Any, context: Any) -> Any:
+    """It only numbers the query. The objects are loaded as the result is read."""
+    result = method(cursor, context)
+    for reads in map(_reads_of, open_holds()):
+        reads.first_runid = reads.first_runid or context.runid
+        if (state := context.refresh_state) and (earlier := reads.see(state)):
+            earlier.runid = context.runid
+    return result
 
 
-def _on_insert(mapper: Any, connection: Any, state: Any) -> None:
-    for writes in watching.get():
-        if writes.is_open:
-            _sources_of(writes, state)[None] = _Source.LOCKED_ROW
+def _look_up(method: Any, identity_map: Any, key: object, default: object = None) -> Any:
+    """Each query and each `get` looks here first."""
+    found = method(identity_map, key, default)
+    if found is not default and blocks.get():
+        for hold in open_holds():
+            if earlier := _reads_of(hold).see(state := inspect(found)):
+                hold.notes(_note_unflushed, WeakSet).add(state)
+                if not earlier.is_read:
+                    earlier.keys.difference_update(state.committed_state)  # the program's values
+                    earlier.is_read = True
+    return found
 
 
-def _on_begin(connection: Any) -> None:
-    _begun_under[connection] = watching.get()
+def _stale_keys(state: Any, holds: Collection[Hold]) -> set[str]:
+    """The attributes that a read has answered with values from before all of these locks."""
+    keys, is_read = set(state.committed_state), False
+    for reads in map(_reads_of, filter(Hold.is_held, holds)):
+        earlier = reads.see(state)
+        keys &= earlier.keys if earlier else set()
+        is_read |= bool(earlier and earlier.is_read)
+    return keys if is_read else set()
 
 
-def _on_savepoint(connection: Any, _name: object) -> None:
-    # Afterwards, the driver reports the savepoint itself as a transaction.
-    if connection.dialect.name == "sqlite" and not connection.in_nested_transaction():
-        driver = connection.connection.driver_connection
-        _lacks_begin[connection] = not getattr(driver, "in_transaction", True)
+def _note_unflushed(hold: Hold, states: WeakSet[Any]) -> None:
+    for state in states:
+        keys = state.modified and state.session and _stale_keys(state, {hold, *open_holds()})
+        if keys and not (changes := sessions.of(state.session)).is_claimed(hold):
+            _unflushed.setdefault(changes, {})[state] = state.runid, keys
 
 
-def _commits_at_release(connection: Any) -> bool:
-    """Without a BEGIN, SQLite commits when it releases the outermost savepoint."""
-    # A savepoint from before the process's first lock has no entry.
-    lacks_begin = _lacks_begin.get(connection, connection._is_autocommit_isolation())
-    return bool(lacks_begin and connection.in_nested_transaction())
+def _flush(method: Any, session: Any, *args: Any, **kwargs: Any) -> None:
+    changes, holds = sessions.find(session), open_holds()
+    unflushed = _unflushed.get(changes, {}) if changes else {}
+    if unflushed or any(_reads_of(it).earlier for it in holds):
+        for state in map(inspect, session.dirty):
+            runid, keys = unflushed.get(state, (None, set()))
+            keys = _stale_keys(state, holds) | (keys if runid == state.runid else set())
+            if keys and not keys.isdisjoint(_replaced(state)):
+                _refuse(session, state.mapper)
+        unflushed.clear()
+    method(session, *args, **kwargs)
 
 
-def _on_update(mapper: Any, connection: Any, state: Any) -> None:
-    readers = [
-        it for it in watching.get() if state in _sources.get(it, ()) and it.excludes_others()
-    ]
-    if not readers or mapper.version_id_col is not None:
+def _replaced(state: Any) -> Iterator[str]:
+    """The columns whose loaded values an update replaces with ones that Python has computed."""
+    for column in state.mapper.column_attrs:
+        added, _, deleted = state.attrs[column.key].history
+        if deleted and not any(isinstance(it, ClauseElement) for it in added):
+            yield column.key
+
+
+def _refuse(session: Any, mapper: Any) -> None:
+    if mapper.version_id_col is not None:
         return
-    for key in _replaced(state):
-        # Of nested locks, any may be the one that protects the row.
-        problems = [_problem(it, state, key, connection) for it in readers]
-        if all(problems) and not is_in_memory(connection):
-            refusal = functools.partial(refused, f"this {mapper.class_.__name__} {problems[0]}")
-            _, transaction, commits, _ = state.session.get_transaction()._connections[connection]
-            root = connection.get_transaction()
-            is_outermost = commits and transaction is root
-            if is_outermost or is_autocommit(connection) or _commits_at_release(connection):
-                raise refusal()
-            # A test binds its session to an outer transaction too, but never commits that.
-            refusals[root] = refusal
+    connection = session.connection(bind_arguments={"mapper": mapper})
+    if _refuses_lost_updates(session, connection) or _is_in_memory(connection):
+        return
+    refusal = partial(
+        refused,
+        f"this {mapper.class_.__name__} was loaded before the lock, so updating it can undo "
+        "another holder's work: call session.refresh() first in the lock",
+    )
+    root = roots.of(connection.get_transaction())
+    # Without a BEGIN, SQLite commits when it releases the outermost savepoint.
+    in_savepoint = connection.dialect.name == "sqlite" and connection.in_nested_transaction()
+    awaits_commit = not is_autocommit(connection) and (root.has_begin or not in_savepoint)
+    # A test binds its session to a connection whose transaction it never commits.
+    if not (awaits_commit and isinstance(session.get_bind(mapper=mapper), Connection)):
+        raise refusal()
+    root.refusal = refusal
 
 
-def is_in_memory(connection: Any) -> bool:
+def _is_in_memory(connection: Any) -> bool:
     """Such a database is a test's, which may share its session with the code under test."""
     return connection.dialect.name == "sqlite" and not any(
         file for *_, file in connection.exec_driver_sql("PRAGMA database_list").all()
     )
-
-
-def _replaced(state: Any) -> Iterable[str]:
-    """The columns whose loaded values an update replaces with ones that Python has computed."""
-    for column in state.mapper.column_attrs:
-        added, _, deleted = state.attrs[column.key].history
-        if deleted and not any(isinstance(it, sql.ClauseElement) for it in added):
-            yield column.key
-
-
-def _problem(writes: Writes, state: Any, key: str, connection: Any) -> str | None:
-    sources = _sources[writes][state]
-    source = sources.get(key) or sources.get(None)
-    if source is _Source.SESSION and not _refuses_lost_updates(state.session, connection):
-        return (
-            "was loaded before the lock, so updating it can undo another holder's work: call "
-            "claim() or session.refresh() first in the lock"
-        )
-    if source is _Source.QUERY and _has_older_snapshot(connection, writes):
-        return (
-            "was read from a snapshot that is older than the lock: create the engine with "
-            'isolation_level="READ COMMITTED", or commit before you take the lock'
-        )
-    return None
 
 
 def _refuses_lost_updates(session: Any, connection: Any) -> bool:
@@ -178,26 +164,8 @@ def _refuses_lost_updates(session: Any, connection: Any) -> bool:
     )
 
 
-def _has_older_snapshot(connection: Any, writes: Writes) -> bool:
-    return (
-        connection.dialect.name in ("mysql", "mariadb")
-        and writes not in _begun_under.get(connection, ())
-        and not writes.is_claimed(connection.get_transaction())
-        and not is_autocommit(connection)
-        and connection.default_isolation_level == "REPEATABLE READ"
-        and connection.get_isolation_level() == "REPEATABLE READ"  # a query, so it comes last
-    )
-
-
-def is_autocommit(connection: Any) -> bool:
-    driver = connection.connection.driver_connection
-    # A program can leave SQLite's driver in that mode, and send BEGIN itself.
-    if getattr(driver, "in_transaction", False) is True:
-        return False
-    # SQLAlchemy overlooks this attribute of `sqlite3`.
-    if getattr(driver, "autocommit", False) is True:
-        return True
-    try:
-        return bool(connection.dialect.detect_autocommit_setting(connection.connection))
-    except AttributeError, NotImplementedError:  # it is new in 2.0.43, and optional
-        return bool(connection._is_autocommit_isolation())
+wrap(
+    (loading, "instances", _load),
+    (type(Session().identity_map), "get", _look_up),
+    (Session, "flush", _flush),
+)

@@ -1,161 +1,230 @@
-"""Refuses to end a lock before Django or SQLAlchemy has committed the writes made under it.
+"""Keeps an exclusive lock until the transactions that wrote under it have ended.
 
-The frameworks report their statements here, so a lock that writes nothing has nothing to look up.
+The frameworks report their statements and the ends of their transactions here, so a lock under
+which nothing is written has nothing to look up.
 """
 
-import gc
-import re
+import os
 import sys
 import threading
-from collections.abc import Callable
-from contextvars import Context, ContextVar
-from functools import partial
+import time
+from collections.abc import Callable, Iterable, Mapping, Set
+from contextlib import suppress
 from operator import attrgetter
-from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary, ref
+from typing import Any, NamedTuple, Protocol
+from weakref import WeakKeyDictionary, finalize
+lazy import logging
 
 from . import _native
-from ._errors import Invalid
+from ._calls import wait
+from ._errors import Error, Invalid, Lost
+from ._holds import Hold, mutex, ticks
+from ._statements import Kind, kind_of, locks_rows, reads_rows, savepoint_name
 
-_CHANGES = r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s"
-_WRITE = re.compile(rf"(?is)(?:\s|/\*.*?\*/|--[^\n]*)*+(?:WITH\b.*[()]\s*)?{_CHANGES}")
+MAX_IDLE = 15 * 60
+"""The seconds without a statement, after which a transaction loses the locks that it keeps."""
 
-# A guard that is left to expire never ends its watch.
-_MAX_NESTING = 64
-
-
-# If the transaction has unprotected changes, this marks it for rollback and returns True.
-type Abort = Callable[[Any, Writes], bool]
+_has_outlived_a_block = attrgetter("block_ends")
 
 
-class Use(NamedTuple):
-    """What one transaction has done under one lock."""
+class Database(Protocol):
+    """What a framework knows about the connection that runs a statement."""
 
-    abort: Abort
-    user: object
-    """The task or thread that used it last."""
-    has_finished: Callable[[], bool]
-    """Whether that task, or that thread's call, is over."""
-    is_claimed: bool
+    def is_transactional(self, connection: Any, /) -> bool:
+        """Whether a write now needs a commit, other than that of a test's own transaction."""
 
-
-class Writes:
-    """The transactions that one guard's work has used."""
-
-    __slots__ = ("__weakref__", "earlier_error", "guard", "is_open", "uses")
-
-    guard: _native.Guard | None
-    is_open: bool
-    uses: WeakKeyDictionary[Any, Use] | None
-    earlier_error: BaseException | None
-    """The exception that was being handled when the lock was taken."""
-
-    def is_claimed(self, transaction: object) -> bool:
-        use = self.uses.get(transaction) if self.uses and transaction else None
-        return use is not None and use.is_claimed
-
-    def replace_abort(self, transaction: object, abort: Abort | None) -> None:
-        """Change what the lock's end does to a used `transaction`. None forgets the use."""
-        if self.uses and (use := self.uses.pop(transaction, None)) and abort:
-            self.uses[transaction] = use._replace(abort=abort)
-
-    def close(self) -> None:
-        """Drop what could keep a failed task alive, through the frames of its exception."""
-        self.is_open, self.guard, self.earlier_error = False, None, None
-        if self.uses:
-            self.uses.clear()
-
-    def excludes_others(self) -> bool:
-        guard = self.guard
-        return guard is not None and guard.remaining() > 0 and guard.is_exclusive()
-
-    def refusal(self) -> Invalid | None:
-        """Mark the uncommitted transactions for rollback, and return the error if there are any."""
-        # A thread that was only given the guard does not answer for the giver's transactions.
-        if not self.uses or self not in watching.get():
-            return None
-        current, is_early = task_or_thread(), False
-        for reference in self.uses.keyrefs():
-            if (transaction := reference()) is None or not (use := self.uses.get(transaction)):
-                continue
-            # A task or a thread that outlives the block has a transaction of its own.
-            if not use.is_claimed and (use.user == current or use.has_finished()):
-                is_early |= use.abort(transaction, self)
-        return uncommitted() if is_early else None
+    def keeps_snapshot(self, connection: Any, /) -> bool:
+        """Whether a MySQL connection is at REPEATABLE READ. It may send a query."""
 
 
-watching: ContextVar[tuple[Writes, ...]] = ContextVar("leasehold.writes", default=())
-
-_modules = sys.modules
-_has_django = _has_sqlalchemy = False
-_is_open = attrgetter("is_open")
-
-
-def watch(guard: _native.Guard) -> Writes | None:
-    """Begin to note the writes of this context. Without a framework there are none."""
-    global _has_django, _has_sqlalchemy
-    # Each module hooks its framework on import, which happens once however many threads ask.
-    if not _has_django and "django.db" in _modules:
-        from . import _transactions_django  # noqa: F401
-
-        _has_django = True
-    if not _has_sqlalchemy and "sqlalchemy" in _modules:
-        from . import _transactions_sqlalchemy  # noqa: F401
-
-        _has_sqlalchemy = True
-    if not _has_django and not _has_sqlalchemy:
-        return None
-    writes = Writes()
-    writes.is_open, writes.uses, writes.earlier_error = True, None, sys.exception()
-    writes.guard = guard
-    outer = watching.get()
-    if outer and (outer[-1].is_open or len(outer) > 1):
-        watching.set((*filter(_is_open, outer[-_MAX_NESTING:]), writes))
-    else:
-        watching.set((writes,))
-    return writes
+class Statement(NamedTuple):
+    database: Database
+    connection: Any
+    sql: str
+    parameters: Any
+    is_mysql: bool
 
 
-def is_locked_write(sql: object) -> bool:
-    return any(map(_is_open, watching.get())) and isinstance(sql, str) and bool(_WRITE.match(sql))
+class Transaction:
+    """The uncommitted work of one connection, or the unflushed changes of one session."""
+
+    def __init__(self) -> None:
+        self.holds: dict[Hold, int] = {}
+        """The locks that it keeps, each with its `block_ends` at the first write."""
+        self.claimed: frozenset[Hold] = frozenset()
+        """The locks for which a claim stands in."""
+        self.refusal: Callable[[], Exception] | None = None
+        self.snapshot: int | None = None
+        """On MySQL, the tick of its first plain read."""
+        self.running = 0
+        self.last_use = 0.0
+        self._read_old_snapshot: frozenset[Hold] = frozenset()
+        self._missed_writes: frozenset[Hold] = frozenset()
+        self._savepoints: dict[str, tuple[frozenset[Hold], Set[Hold]]] = {}
+        """What it had claimed, and which open locks it kept."""
+
+    def run[T](self, statement: Statement, holds: list[Hold], execute: Callable[[], T]) -> T:
+        """Execute a statement under `holds`."""
+        sql = statement.sql
+        needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
+        kind = kind_of(sql) if needs_kind else None
+        if kind is Kind.WRITE:
+            # First, because a block can end while another thread still runs its statement.
+            self._note_write(statement, set(holds) - self.claimed)
+        elif kind is Kind.READ:
+            self._note_read(statement, holds)
+        with self:
+            result = execute()
+        if kind is Kind.CLAIM:
+            self._note_claim(statement.parameters, holds)
+        elif kind is Kind.SAVEPOINT and (self.claimed or self.holds):
+            self._savepoints[savepoint_name(sql)] = self.claimed, self.holds.keys() & holds
+        elif kind is Kind.ROLLBACK and self.claimed:
+            # A claim ends with its savepoint, and the writes before that need their locks again.
+            claimed, written = self._savepoints.get(savepoint_name(sql), (frozenset(), ()))
+            self.claimed &= claimed
+            self.keep(written)
+        return result
+
+    def __enter__(self) -> None:
+        self.running += 1
+
+    def __exit__(self, *exception: object) -> None:
+        self.running -= 1
+        self.last_use = time.monotonic()
+
+    def is_hidden_from(self, reader: Transaction) -> bool:
+        """Whether `reader` is another transaction in the same database."""
+        return False  # a thread of Django has one connection to each
+
+    def _note_write(self, statement: Statement, holds: set[Hold]) -> None:
+        database, connection, *_ = statement
+        new = holds.difference(self.holds)
+        has_missed = not holds.isdisjoint(self._missed_writes)
+        is_stale = not self.claimed and not holds.isdisjoint(self._read_old_snapshot)
+        if not (new or has_missed or is_stale):
+            return
+        if not database.is_transactional(connection):
+            if has_missed:
+                raise _missed_writes()
+            return
+        self.keep(new)
+        if has_missed:
+            self.refusal = _missed_writes
+        elif is_stale:
+            self._read_old_snapshot = frozenset()
+            if database.keeps_snapshot(connection):
+                self.refusal = _old_snapshot
+
+    def _note_read(self, statement: Statement, holds: list[Hold]) -> None:
+        taken_again = list(filter(_has_outlived_a_block, holds))
+        if not ((taken_again or statement.is_mysql) and reads_rows(statement.sql)):
+            return
+        # The calls of a thread pool can share a context, and so take each other's locks again.
+        for hold in taken_again:
+            if any(it._keeps(hold) and it.is_hidden_from(self) for it in hold.users):
+                self._missed_writes |= {hold}
+        if statement.is_mysql and not locks_rows(statement.sql):
+            if self.snapshot is None:
+                self.snapshot = next(ticks)
+            # Of nested locks, any may be the one that protects the rows.
+            if all(self.snapshot < it.granted_at for it in filter(Hold.is_held, holds)):
+                self._read_old_snapshot = frozenset(filter(Hold.is_held, holds))
+
+    def _note_claim(self, parameters: Any, holds: list[Hold]) -> None:
+        """It may name another resource than the lock, but has the lock's token."""
+        values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
+        texts = set(map(str, values))
+        covered = [it for it in holds if not texts.isdisjoint(map(str, it.tokens().values()))]
+        with mutex:
+            self.claimed = frozenset(it for it in (*self.claimed, *covered) if it.is_open)
+            for hold in covered:
+                # The claim does not cover the writes of an earlier block.
+                if hold in self.holds and not self._keeps(hold):
+                    del self.holds[hold]
+                    hold.users -= {self}
+
+    def _keeps(self, hold: Hold) -> bool:
+        """Whether it has written in a block of this lock that has ended."""
+        return self in hold.users and self.holds.get(hold, hold.block_ends) < hold.block_ends
+
+    def keep(self, holds: Iterable[Hold]) -> None:
+        """Make these locks last until `end`, unless they have been released."""
+        with mutex:
+            for hold in holds:
+                if hold.is_open or hold.users:
+                    # A session's unflushed changes come from a block that has ended.
+                    self.holds.setdefault(hold, hold.block_ends if hold.is_open else -1)
+                    hold.users |= {self}
+            self.last_use = time.monotonic()
+            _keeping.add(self)
+        _start_reaper()
+
+    def error(self) -> Exception | None:
+        """Why it must not commit.
+
+        A lock whose block is still open is its holder's to check. Otherwise a guard that is left to
+        expire would fail every later commit of its thread.
+        """
+        for hold in self.holds.copy():
+            if self._keeps(hold) and (loss := hold.loss()):
+                lost = Lost(f"{loss}, so the transaction that wrote under it is rolled back")
+                vars(lost).update(vars(loss))
+                return lost
+        return self.refusal() if self.refusal else None
+
+    def end(self, *, committed: bool) -> list[_native.Call]:
+        """Give up its locks, and return the releases that this has started."""
+        releases = []
+        with mutex:
+            holds, self.holds = self.holds, {}
+            _keeping.discard(self)
+            for hold, block_ends in holds.items():
+                if self in hold.users:
+                    hold.users -= {self}
+                    hold.succeeded &= committed or hold.block_ends == block_ends
+                    if not hold.is_open and not hold.users:
+                        releases.append(hold.release())
+        return releases
+
+    def is_idle(self) -> bool:
+        return not self.running and time.monotonic() - self.last_use > MAX_IDLE
 
 
-def is_claim(sql: str) -> bool:
-    return sql.startswith("INSERT INTO fences (resource, fence) ")
+class Transactions[T: Transaction]:
+    """The transaction of each connection or session. It ends if its owner is garbage-collected."""
+
+    def __init__(self, new: Callable[[], T]) -> None:
+        self._new = new
+        self._open: WeakKeyDictionary[Any, tuple[T, finalize[..., Any]]] = WeakKeyDictionary()
+        if sys.platform != "win32":
+            os.register_at_fork(after_in_child=self._open.clear)
+
+    def find(self, owner: object) -> T | None:
+        found = self._open.get(owner) if self._open else None
+        return found[0] if found else None
+
+    def of(self, owner: object) -> T:
+        if (found := self.find(owner)) is None:
+            found = self._new()
+            end = finalize(owner, found.end, committed=False)
+            end.atexit = False
+            self._open[owner] = found, end
+        return found
+
+    def end(self, owner: object, *, committed: bool) -> list[_native.Call]:
+        if not (found := self._open.pop(owner, None)):
+            return []
+        transaction, end = found
+        end.detach()
+        return transaction.end(committed=committed)
 
 
-def note(transaction: object, abort: Abort, sql: str = "") -> None:
-    """Tell the open locks of this context that `transaction` has been used."""
-    for writes in filter(_is_open, watching.get()):
-        if writes.uses is None:
-            writes.uses = WeakKeyDictionary()
-        is_claimed = is_claim(sql) or writes.is_claimed(transaction)
-        user = task_or_thread()
-        has_finished = getattr(user, "done", None) or partial(_has_left, ref(_current_context()))
-        writes.uses[transaction] = Use(abort, user, has_finished, is_claimed)
-
-
-def _current_context() -> Context:
-    """`contextvars` returns only copies, but a token refers to the context that made it."""
-    token = watching.set(watching.get())
-    return next(it for it in gc.get_referents(token) if isinstance(it, Context))
-
-
-def _has_left(reference: ref[Context]) -> bool:
-    """A pool's thread outlives its calls, but each runs in a context that admits one at a time."""
-    try:
-        if (context := reference()) is not None:
-            context.run(bool)
-    except RuntimeError:
-        return False
-    return True
-
-
-def uncommitted() -> Invalid:
-    return refused(
-        "the lock ended before its writes were committed, so they are rolled back: commit inside "
-        "the lock, or call claim() before the first read"
-    )
+def await_releases(releases: Iterable[_native.Call]) -> None:
+    """The transaction's outcome stands whatever happens to them, and the library logs a loss."""
+    for release in releases:
+        with suppress(Error):
+            wait(release)
 
 
 def refused(message: str) -> Invalid:
@@ -165,17 +234,61 @@ def refused(message: str) -> Invalid:
     return error
 
 
-def take_option(options: Any) -> tuple[Any, bool]:
-    """Split `check_transaction` from the options that the native module validates."""
-    others = dict(options)
-    checks = others.pop("check_transaction", True)
-    if not isinstance(checks, bool):
-        raise TypeError("check_transaction must be a boolean")
-    return others, checks
+def _old_snapshot() -> Invalid:
+    return refused(
+        "a read under the lock was answered from a snapshot that is older than the lock, so the "
+        "transaction cannot commit: use the isolation level READ COMMITTED, or take the lock "
+        "before the transaction's first read"
+    )
 
 
-def task_or_thread() -> object:
-    # Unlike `get_running_loop`, this raises nothing outside a loop, which is slow.
-    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
-    task = running_loop and running_loop() and sys.modules["asyncio"].current_task()
-    return task or threading.get_ident()
+def _missed_writes() -> Invalid:
+    return refused(
+        "this thread or task took the lock again while another of its transactions kept it, and "
+        "read without seeing that one's writes: commit inside the lock, or use one session for both"
+    )
+
+
+_keeping: set[Transaction] = set()
+_reaper: threading.Thread | None = None
+
+
+def _start_reaper() -> None:
+    global _reaper
+    if _reaper is None:
+        _reaper = threading.Thread(target=_reap, name="leasehold-transactions", daemon=True)
+        try:
+            _reaper.start()
+        except RuntimeError:  # the interpreter is finalizing, or has no thread left
+            _reaper = None
+
+
+def _reap() -> None:
+    while True:
+        time.sleep(MAX_IDLE / 60)
+        for lost in _give_up_idle_holds():
+            logging.getLogger("leasehold").warning("%s", lost)
+
+
+def _give_up_idle_holds() -> list[Lost]:
+    losses = []
+    with mutex:
+        idle = {it for it in _keeping.copy() if it.is_idle()}
+        for hold in {hold for it in idle for hold in it.holds.copy()}:
+            if not hold.is_open and hold.users and hold.users <= idle and hold.is_held():
+                name = next(iter(hold.tokens()))
+                lost = Lost(f"lock {name!r} was given up after {MAX_IDLE} s without a statement")
+                lost.lock = name
+                hold.give_up(lost)
+                losses.append(lost)
+    return losses
+
+
+def _forget_parent() -> None:
+    global _reaper
+    _keeping.clear()
+    _reaper = None
+
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_forget_parent)

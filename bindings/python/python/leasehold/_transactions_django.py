@@ -1,67 +1,107 @@
-"""Reports the writes inside Django's `atomic` blocks to the locks around them."""
+"""Reports Django's statements, and the ends of its transactions."""
 
-import functools
-from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 from typing import Any
 
-from django.db.backends.utils import CursorWrapper  # type: ignore[import-untyped, unused-ignore]
-from django.db.transaction import (  # type: ignore[import-untyped, unused-ignore]
-    Atomic,
-    get_connection,
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
+from django.db.transaction import Atomic, atomic, get_connection
+
+from ._holds import kept, open_holds
+from ._hooks import wrap
+from ._transactions import Statement, Transaction, Transactions, await_releases
+
+_transactions = Transactions(Transaction)
+_unhooked_exit = Atomic.__exit__
+
+
+class _Database:
+    def is_transactional(self, connection: Any) -> bool:
+        if not connection.atomic_blocks:
+            return not connection.autocommit
+        # A durable block nests only in the blocks of a `TestCase`. This one sends nothing.
+        probe = atomic(connection.alias, savepoint=False, durable=True)
+        try:
+            probe.__enter__()
+        except RuntimeError:
+            return True
+        _unhooked_exit(probe, None, None, None)
+        return False
+
+    def keeps_snapshot(self, connection: Any) -> bool:
+        if level := connection.isolation_level:
+            return bool(level == "repeatable read")
+        names = "('transaction_isolation', 'tx_isolation')"
+        with closing(connection.connection.cursor()) as cursor:
+            cursor.execute(f"SHOW VARIABLES WHERE variable_name IN {names}")
+            return any(level == "REPEATABLE-READ" for _, level in cursor.fetchall())
+
+
+_DATABASE = _Database()
+
+
+def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
+    connection, holds = cursor.db, open_holds()
+    is_mysql = connection.vendor == "mysql"
+    may_matter = (holds or is_mysql) and (connection.in_atomic_block or not connection.autocommit)
+    transaction = _transactions.of(connection) if may_matter else _transactions.find(connection)
+    if transaction is None:
+        return method(cursor, *args, **kwargs)
+    # A procedure or a composed statement may write.
+    sql = args[0] if args and method.__name__ != "callproc" else kwargs.get("sql")
+    parameters = args[1] if len(args) == 2 and method.__name__ == "execute" else None
+    text = sql if isinstance(sql, str) else ""
+    statement = Statement(_DATABASE, connection, text, parameters, is_mysql)
+    return transaction.run(statement, holds, partial(method, cursor, *args, **kwargs))
+
+
+def _commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
+    """The `on_commit` hooks run after this. If it fails, a rollback or a close follows."""
+    if (transaction := _transactions.find(connection)) and (error := transaction.error()):
+        connection.rollback()
+        raise error
+    method(connection, *args, **kwargs)
+    if transaction:
+        await_releases(_transactions.end(connection, committed=True))
+
+
+def _set_autocommit(
+    method: Any, connection: Any, autocommit: bool, *args: Any, **kwargs: Any
+) -> None:
+    """On MySQL and SQLite, turning it on commits."""
+    if autocommit:
+        _commit(method, connection, autocommit, *args, **kwargs)
+    else:
+        method(connection, autocommit, *args, **kwargs)
+
+
+def _abandon(method: Any, connection: Any) -> None:
+    try:
+        method(connection)
+    finally:
+        # Inside `atomic`, a rollback is refused, and the transaction goes on.
+        if not connection.in_atomic_block or connection.closed_in_transaction:
+            await_releases(_transactions.end(connection, committed=False))
+
+
+def _leave_atomic(method: Any, block: Any, kind: object, *exception: object) -> Any:
+    """In a `TestCase`, the application's outermost block ends without a commit."""
+    try:
+        return method(block, kind, *exception)
+    finally:
+        if kept or open_holds():
+            connection = get_connection(block.using)
+            transaction = connection.in_atomic_block and _transactions.find(connection)
+            if transaction and transaction.holds and not _DATABASE.is_transactional(connection):
+                await_releases(_transactions.end(connection, committed=kind is None))
+
+
+wrap(
+    (BaseDatabaseWrapper, "commit", _commit),
+    (BaseDatabaseWrapper, "set_autocommit", _set_autocommit),
+    (BaseDatabaseWrapper, "rollback", _abandon),
+    (BaseDatabaseWrapper, "close", _abandon),
+    (Atomic, "__exit__", _leave_atomic),
+    *((CursorWrapper, it, _execute) for it in ("execute", "executemany", "callproc")),
 )
-
-from ._transactions import Writes, is_locked_write, note
-
-
-class _Transaction:
-    """One run of an outermost `atomic` block, on one connection."""
-
-    def __init__(self, connection: Any) -> None:
-        self.connection = connection
-
-    def abort(self, _: Writes) -> bool:
-        connection = self.connection
-        is_open = connection._leasehold_transaction is self and _is_atomic(connection)
-        if not is_open or connection.needs_rollback:
-            return False
-        connection.set_rollback(True)
-        return True
-
-
-def _is_atomic(connection: Any) -> bool:
-    """Production has neither the blocks of a `TestCase`, nor those of fixtures around them."""
-    blocks = getattr(connection, "atomic_blocks", [])
-    return bool(blocks) and not getattr(blocks[-1], "_from_testcase", False)
-
-
-def _reporting(execute: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(execute)
-    def wrapper(self: Any, sql: Any, *args: Any, **kwargs: Any) -> Any:
-        result = execute(self, sql, *args, **kwargs)
-        if is_locked_write(sql) and _is_atomic(self.db):
-            transaction = getattr(self.db, "_leasehold_transaction", None)
-            if transaction is None:
-                transaction = self.db._leasehold_transaction = _Transaction(self.db)
-            note(transaction, _Transaction.abort, sql)
-        return result
-
-    return wrapper
-
-
-def _beginning(enter: Callable[[Any], None]) -> Callable[[Any], None]:
-    """Every call of a decorated function enters the same block."""
-
-    @functools.wraps(enter)
-    def wrapper(block: Any) -> None:
-        connection = get_connection(block.using)
-        if not _is_atomic(connection):
-            connection._leasehold_transaction = None
-        enter(block)
-
-    return wrapper
-
-
-Atomic.__enter__ = _beginning(Atomic.__enter__)
-# `execute_wrapper` reaches only one thread's connection, and finding that costs more than a lock.
-CursorWrapper.execute = _reporting(CursorWrapper.execute)
-CursorWrapper.executemany = _reporting(CursorWrapper.executemany)

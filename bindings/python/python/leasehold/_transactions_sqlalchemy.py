@@ -1,131 +1,195 @@
-"""Reports SQLAlchemy's writes, and the sessions that may have more, to the locks around them."""
+"""Reports the statements of SQLAlchemy's connections, and the ends of their transactions."""
 
-import functools
-import re
-from collections.abc import Callable
+from collections.abc import Iterable
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
 
-from sqlalchemy import engine, event, orm
+from sqlalchemy.engine import Connection, RootTransaction
+from sqlalchemy.engine.default import DefaultDialect
+from sqlalchemy.util import await_only
 
-from ._reads_sqlalchemy import is_autocommit, is_in_memory, listen, refusals
-from ._transactions import Abort, Writes, is_claim, is_locked_write, note, uncommitted, watching
+from . import _native
+from ._calls import wait_async
+from ._errors import Error
+from ._holds import Hold, open_holds
+from ._hooks import wrap
+from ._transactions import Statement, Transaction, Transactions, await_releases
 
-# For each savepoint, how each lock would have aborted the transaction before the savepoint wrote.
-_earlier: WeakKeyDictionary[Any, dict[Writes, Abort | None]] = WeakKeyDictionary()
-
-_SINGLE_WRITE = re.compile(r"(?i)\s*(?:INSERT|UPDATE|DELETE)\s[^;]*")
-
-
-def _on_statement(
-    connection: Any, cursor: Any, sql: str, _values: object, _context: object, is_batch: bool
-) -> None:
-    if not is_locked_write(sql) or not (transaction := connection.get_transaction()):
-        return
-    if not is_batch and not is_claim(sql) and _has_changed_nothing(connection, cursor, sql):
-        return
-    if savepoint := connection.get_nested_transaction():
-        for writes in watching.get():
-            use = writes.uses.get(transaction) if writes.uses else None
-            _earlier.setdefault(savepoint, {}).setdefault(writes, use.abort if use else None)
-    note(transaction, _abort_connection, sql)
+_MYSQL = ("mysql", "mariadb")
 
 
-def _has_changed_nothing(connection: Any, cursor: Any, sql: str) -> bool:
-    # With RETURNING, only PostgreSQL counts the rows before they are fetched.
-    has_count = cursor.description is None or connection.dialect.name == "postgresql"
-    return has_count and cursor.rowcount == 0 and bool(_SINGLE_WRITE.fullmatch(sql))
+class Root(Transaction):
+    """The outermost transaction of a connection."""
+
+    has_begin = False
+    """Whether SQLite was in a transaction before the outermost savepoint."""
+    url: object = None
+
+    def is_hidden_from(self, reader: Transaction) -> bool:
+        return reader is not self and isinstance(reader, Root) and reader.url == self.url
 
 
-def _on_savepoint_rollback(connection: Any, *_: object) -> None:
-    if savepoint := connection.get_nested_transaction():
-        for writes, abort in _earlier.pop(savepoint, {}).items():
-            writes.replace_abort(connection.get_transaction(), abort)
+class Changes(Transaction):
+    """The unflushed changes of a session. A connection that it writes to takes its locks over."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.roots: set[Root] = set()
+
+    def is_claimed(self, hold: Hold) -> bool:
+        return any(hold in it.claimed for it in self.roots.copy())
+
+    def is_hidden_from(self, reader: Transaction) -> bool:
+        own = self.roots.copy()
+        return reader not in own and (not own or any(it.is_hidden_from(reader) for it in own))
 
 
-def _on_savepoint_release(connection: Any, *_: object) -> None:
-    if (savepoint := connection.get_nested_transaction()) and (outer := savepoint._previous_nested):
-        for writes, abort in _earlier.pop(savepoint, {}).items():
-            _earlier.setdefault(outer, {}).setdefault(writes, abort)
+roots = Transactions(Root)
+current_changes: ContextVar[Changes | None] = ContextVar("leasehold.changes", default=None)
+"""Those of the session whose method is running, if it has to do with a lock."""
 
 
-def _abort_connection(transaction: Any, _: Writes) -> bool:
-    connection = transaction.connection
-    if not transaction.is_active or connection.invalidated or is_autocommit(connection):
-        return False
-    # It fails at its commit, because the end of a lock cannot roll an async session back.
-    refusals[transaction] = uncommitted
-    return True
+def is_autocommit(connection: Any) -> bool:
+    driver = connection.connection.driver_connection
+    if connection.dialect.name == "sqlite":
+        # A program can leave the driver in that mode, and send BEGIN itself.
+        is_chosen = getattr(driver, "autocommit", None) is True or driver.isolation_level is None
+        return is_chosen and not driver.in_transaction
+    if connection.dialect.name in _MYSQL and hasattr(driver, "get_autocommit"):
+        return bool(driver.get_autocommit())
+    return getattr(connection.connection, "autocommit", None) is True
 
 
-def _abort_silently(transaction: Any, writes: Writes) -> bool:
-    _abort_connection(transaction, writes)
-    return False
+class _Database:
+    def is_transactional(self, connection: Any) -> bool:
+        return not is_autocommit(connection)
+
+    def keeps_snapshot(self, connection: Any) -> bool:
+        chosen = connection.get_execution_options().get("isolation_level")
+        level = (chosen or connection.default_isolation_level).replace("_", " ").upper()
+        # The last call is a query.
+        return bool(level == "REPEATABLE READ" == connection.get_isolation_level())
 
 
-def _on_commit(connection: Any) -> None:
-    if (transaction := connection.get_transaction()) in refusals:
-        # SQLAlchemy takes a transaction whose commit has failed for ended.
-        connection.dialect.do_rollback(connection.connection)
-        raise refusals[transaction]()
+_DATABASE = _Database()
 
 
-def _on_session_use(session: Any, *_: object) -> None:
-    note(session, _abort_session)
+def _execute(
+    method: Any, dialect: Any, cursor: Any, statement: str, *args: Any, **kwargs: Any
+) -> Any:
+    context: Any = kwargs.get("context", args[-1] if args else None)
+    connection: Any = getattr(context, "root_connection", None)
+    holds, changes, is_mysql = open_holds(), current_changes.get(), dialect.name in _MYSQL
+    if changes and changes.holds:
+        holds += changes.holds
+        # No commit follows, which could fail.
+        if is_autocommit(connection) and (error := changes.error()):
+            raise error
+    execute = partial(method, dialect, cursor, statement, *args, **kwargs)
+    if not (root := connection and connection.get_transaction()):
+        return execute()
+    if dialect.name == "sqlite" and statement.startswith("SAVEPOINT"):
+        _note_savepoint(connection, roots.of(root))
+    transaction = roots.find(root)
+    if transaction is None:
+        if not holds:
+            return execute()
+        transaction = roots.of(root)
+        # `_begin` has not seen it, so it may have read before it was hooked.
+        transaction.snapshot = -1
+    if changes:
+        changes.roots.add(transaction)
+    transaction.url = connection.engine.url
+    # A listener may have put a comment before it. The query for a default has no original text.
+    sql = getattr(context, "statement", None) or statement
+    parameters = args[0] if len(args) == 2 else None
+    return transaction.run(
+        Statement(_DATABASE, connection, sql, parameters, is_mysql), holds, execute
+    )
 
 
-def _reporting(connect: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(connect)
-    def wrapper(session: Any, *args: Any, **kwargs: Any) -> Any:
-        _on_session_use(session)
-        return connect(session, *args, **kwargs)
-
-    return wrapper
+def _note_savepoint(connection: Any, transaction: Root) -> None:
+    if not connection.in_nested_transaction():
+        transaction.has_begin = connection.connection.driver_connection.in_transaction
 
 
-def _abort_session(session: Any, writes: Writes) -> bool:
-    """Its changes reach the database only with the next flush."""
-    transaction = session.get_transaction()
-    if transaction is None or any(map(writes.is_claimed, _roots(transaction))):
-        return False
-    if not (session.new or session.deleted or any(map(session.is_modified, session.dirty))):
-        return False
-    refusals[transaction] = uncommitted
-    return True
+def _begin(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
+    root = method(connection, *args, **kwargs)
+    if connection.dialect.name in _MYSQL and root is not None:
+        roots.of(root)
+    return root
 
 
-def _on_session_commit(session: Any) -> None:
-    if session.get_transaction() in refusals:
-        raise uncommitted()
+def _commit(method: Any, root: Any) -> Any:
+    """A session's `after_commit` listeners run after this."""
+    changes = current_changes.get()
+    if not (roots.find(root) or changes):
+        return method(root)
+    transaction = roots.of(root)
+    # A session with several databases must not commit the first if the second will fail.
+    others = changes.roots if changes else ()
+    if error := next(filter(None, map(Root.error, {transaction, *others})), None):
+        # SQLAlchemy expects a rollback after a failed commit. Until then, each commit fails.
+        transaction.refusal = partial(_copy, error.with_traceback(None))
+        with suppress(Exception):
+            root.connection.dialect.do_rollback(root.connection.connection)
+        _await(root, transaction.end(committed=False))
+        raise _copy(error)
+    committed = False
+    try:
+        method(root)
+        committed = True
+    finally:
+        _await(root, roots.end(root, committed=committed))
 
 
-def _after_session_commit(session: Any) -> None:
-    """An outer transaction that is still open may be a test's, so only its commit is refused."""
-    if session.in_nested_transaction():
-        return
-    for root in filter(None, _roots(session.get_transaction())):
-        for writes in watching.get():
-            if root in (writes.uses or ()):
-                writes.replace_abort(
-                    root, None if is_in_memory(root.connection) else _abort_silently
-                )
+def _copy(error: Exception) -> Exception:
+    """A raised one would refer to the transaction, through its frames."""
+    copy = type(error)(*error.args)
+    vars(copy).update(vars(error))
+    return copy
 
 
-def _roots(transaction: Any) -> list[Any]:
-    """The transactions of the connections that a session's transaction uses."""
-    used = getattr(transaction, "_connections", None) or {}
-    return [connection.get_transaction() for connection, *_ in used.values()]
+def _abandon(method: Any, root: Any) -> None:
+    try:
+        method(root)
+    finally:
+        _await(root, roots.end(root, committed=False))
 
 
-if hasattr(orm, "ORMExecuteState"):  # version 1.4 or later
-    event.listen(engine.Engine, "after_cursor_execute", _on_statement)
-    event.listen(engine.Engine, "commit", _on_commit)
-    event.listen(engine.Engine, "rollback_savepoint", _on_savepoint_rollback)
-    event.listen(engine.Engine, "release_savepoint", _on_savepoint_release)
-    # In SQLAlchemy 2.0, any listener for `do_orm_execute` breaks `yield_per` with `selectinload`.
-    _session: Any = orm.Session
-    _session._connection_for_bind = _reporting(_session._connection_for_bind)
-    event.listen(orm.Session, "after_attach", _on_session_use)
-    event.listen(orm.Session, "before_commit", _on_session_commit)
-    event.listen(orm.Session, "after_commit", _after_session_commit)
-    listen()
+def _await(root: Any, releases: Iterable[_native.Call]) -> None:
+    if not root.connection.dialect.is_async:
+        return await_releases(releases)
+    for release in releases:
+        with suppress(Error):
+            await_only(wait_async(release))
+
+
+def _hook_dialect(dialect: type) -> None:
+    """Dialects override these methods, and are imported when the first engine needs them."""
+    names = ("do_execute", "do_execute_no_params", "do_executemany")
+    wrap(*((dialect, it, _execute) for it in names if it in vars(dialect)))
+
+
+def _init_subclass(dialect: Any, /, **kwargs: Any) -> None:
+    super(DefaultDialect, dialect).__init_subclass__(**kwargs)
+    _hook_dialect(dialect)
+
+
+def _family(dialect: type) -> set[type]:
+    return {dialect}.union(*map(_family, dialect.__subclasses__()))
+
+
+wrap(
+    (Connection, "begin", _begin),
+    (Connection, "begin_twophase", _begin),
+    (RootTransaction, "commit", _commit),
+    (RootTransaction, "rollback", _abandon),
+    (RootTransaction, "close", _abandon),
+)
+_base: Any = DefaultDialect
+_base.__init_subclass__ = classmethod(_init_subclass)
+for _dialect in _family(DefaultDialect):
+    _hook_dialect(_dialect)

@@ -25,6 +25,7 @@ from ._django_tests import is_testing, substitute_url
 from ._django_url import connect_arguments, has_same_locks
 from ._errors import Invalid
 from ._guard import Guard
+from ._hooks import install
 from ._types import Duration
 from .fence import Stale
 
@@ -163,6 +164,7 @@ def _deleting_locks(destroy: Callable[..., None]) -> Callable[..., None]:
     return wrapper
 
 
+install()
 setting_changed.connect(_on_setting_changed)
 if settings.configured:
     _hide_urls()

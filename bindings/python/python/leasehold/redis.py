@@ -1,57 +1,54 @@
-"""A `lock_class` for redis-py: `client.lock(name, lock_class=leasehold.redis.Lock)`.
+"""Lock classes for redis-py: `client.lock(name, lock_class=leasehold.redis.Lock)`.
 
-It uses the same key as redis-py's lock, so the two exclude each other during a migration.
+A client of `redis.asyncio` takes `AsyncLock`. Both use the same key as redis-py's lock, so they
+exclude it during a migration.
 """
 
 import logging
+import math
 import threading
 import time
-import weakref
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from types import SimpleNamespace
-from typing import Self
-from urllib.parse import quote, unquote
+from typing import Any, ClassVar, Self
+from urllib.parse import unquote
 
 import redis
+import redis.asyncio
 from redis.exceptions import LockError, LockNotOwnedError
 
+from . import _native
+from ._calls import Wait, complete, wait_async, wait_blocking
 from ._client import Client
+from ._connection import test_stores
 from ._errors import Busy, Error, Invalid, Lost, Unavailable
 from ._guard import Guard
-from ._types import AdoptOptions, LockOptions
+from ._holds import may_deadlock
+from ._hooks import install
+from ._redis_clients import client_for
+from ._types import AdoptOptions, Holder, LockOptions
 
-__all__ = ["Lock"]
+__all__ = ["AsyncLock", "Lock"]
 
 _MIN_TTL = 0.1
 _MAX_TTL = 24 * 60 * 60
-# Leasehold always verifies the certificate and the host name.
-_IMPLIED_TLS = {"ssl_cert_reqs", "ssl_check_hostname"}
-_TLS_FILES = {"ssl_ca_certs": "ca", "ssl_certfile": "cert", "ssl_keyfile": "key"}
-
-_clients: dict[tuple[str, int], Client] = {}
-"""By URL and the id of the credential provider."""
 
 
 class _ThreadLocal(threading.local):
     token: bytes | None = None
 
 
-class Lock:
-    """redis-py's `Lock` with FIFO waiting and, through `guard`, a fencing token.
+class _Base:
+    """The logic of both classes, as coroutines. Those of the blocking class never suspend."""
 
-    Without a `timeout` the lock is renewed while its process lives. `sleep` has no effect, because
-    waiters are notified. Pass `client` (with `prefix=""`) if the connection settings cannot be
-    derived from `redis`. `check_transaction` is the option of `Client.lock`.
-
-    `local.token` is the fencing token as bytes between `acquire` and `release`, and otherwise
-    `None`. Unlike redis-py's token, it is not the value of the lock's key.
-    """
+    _is_async: ClassVar[bool]
 
     def __init__(
         self,
-        redis: redis.Redis,
-        name: str | bytes,
+        redis: redis.Redis | redis.asyncio.Redis,
+        name: str | bytes | memoryview,
         timeout: float | None = None,
         sleep: float = 0.1,
         blocking: bool = True,
@@ -62,66 +59,95 @@ class Lock:
         client: Client | None = None,
         check_transaction: bool = True,
     ) -> None:
-        if type(redis).__module__.startswith("redis.asyncio"):
-            raise TypeError("with redis.asyncio, use `async with leasehold.connect(url).lock(...)`")
+        if isinstance(redis, _BLOCKING if self._is_async else _ASYNC):
+            other = "Lock" if self._is_async else "AsyncLock"
+            raise TypeError(f"this kind of Redis client needs lock_class=leasehold.redis.{other}")
         self.redis = redis
-        self.name = name.decode() if isinstance(name, bytes) else name
+        self.name = str(name, "utf-8") if isinstance(name, bytes | memoryview) else name
         self.timeout = timeout
         self.sleep = sleep
         self.blocking = blocking
         self.blocking_timeout = blocking_timeout
+        self.thread_local = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
         self.local = _ThreadLocal() if thread_local else SimpleNamespace(token=None)
         self._check_transaction = check_transaction
-        self._client = client or _client(*_connect_arguments(redis))
+        # A test's client may be a fake, which has no address.
+        self._own_client = client or (None if test_stores else client_for(redis))
 
     @property
     def guard(self) -> Guard | None:
         """The guard, between `acquire` and `release`."""
         return getattr(self.local, "guard", None)
 
-    def acquire(
+    @property
+    def _client(self) -> Client:
+        # The test store receives the calls of any client.
+        return self._own_client or (Client("memory:") if test_stores else client_for(self.redis))
+
+    async def _call[**P, T](
         self,
-        sleep: float | None = None,
-        blocking: bool | None = None,
-        blocking_timeout: float | None = None,
-        token: None = None,
-    ) -> bool:
-        """Return whether the lock was acquired."""
+        blocking: Callable[P, T],
+        asynchronous: Callable[P, Awaitable[T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
+        with _redis_errors(self.name):
+            if self._is_async:
+                return await asynchronous(*args, **kwargs)
+            return blocking(*args, **kwargs)
+
+    async def _acquire(self, blocking: bool | None, limit: float | None, token: object) -> bool:
         if token is not None:
             raise Invalid("a custom token is not supported: use into_lease() and adopt()")
-        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        blocks = self.blocking if blocking is None else blocking
-        wait = float("inf") if wait is None else max(wait, 0)
-        options = LockOptions(wait=wait if blocks else 0, check_transaction=self._check_transaction)
+        limit = self.blocking_timeout if limit is None else limit
+        limit = math.inf if limit is None else max(limit, 0)
+        limit = limit if (self.blocking if blocking is None else blocking) else 0
+        options = LockOptions(wait=limit, check_transaction=self._check_transaction)
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout
         elif self.timeout:
             options.update({"ttl": self.timeout, "renew": False})
         with _redis_errors(self.name), suppress(Busy):
-            guard = self._client.lock(self.name, **options).acquire()
+            lock = self._client.lock(self.name, **options)
+            wait: Wait = wait_async if self._is_async else wait_blocking
+            if limit == math.inf and install():
+                wait = partial(self._wait_unless_deadlocked, wait, *lock._native)
+            guard = await lock._acquire(wait, blocking=True)
             self._set_guard(guard)
             self.local.expires_at = time.monotonic() + guard.ttl
             return True
         return False
 
-    def release(self) -> None:
-        """Release the lock. Raises `LockNotOwnedError` if it had been lost."""
+    async def _wait_unless_deadlocked(
+        self, wait: Wait, client: _native.Client, lock: _native.Lock, call: _native.Call
+    ) -> Any:
+        """It raises, because callers ignore the result of an `acquire` that has no limit."""
+        try:
+            while await wait(lock.overdue(call)):
+                if may_deadlock(client, self.name):
+                    message = (
+                        "gave up waiting, because a lock that lasts until its transaction ends may "
+                        "be deadlocked with this one: take several locks in one order, or pass "
+                        "blocking_timeout"
+                    )
+                    raise _error(LockError, message, self.name)
+            return await wait(call)
+        except BaseException:
+            call.cancel()
+            raise
+
+    async def _release(self) -> None:
         guard = self._acquired("release")
         self._set_guard(None)
-        # A handler for an outage of Redis must not hide that a transaction is rolled back.
-        with _redis_errors(self.name, unless=Invalid):
-            guard.release()
+        await self._call(guard.release, guard.release_async)
 
-    def into_lease(self) -> str:
-        """Give the lock up without releasing it, and return a lease for `adopt` elsewhere."""
+    async def _into_lease(self) -> str:
         guard = self._acquired("hand over")
         self._set_guard(None)
-        with _redis_errors(self.name):
-            return guard.into_lease()
+        return await self._call(guard.into_lease, guard.into_lease_async)
 
-    def adopt(self, lease: str) -> None:
-        """Own the lock that another process handed over. Its TTL starts again."""
+    async def _adopt(self, lease: str) -> None:
         options = AdoptOptions(renew=not self.timeout)
         if self.timeout and self.timeout > _MAX_TTL:
             options = AdoptOptions(at_most=self.timeout)
@@ -130,53 +156,48 @@ class Lock:
         fields = lease.split(":") if isinstance(lease, str) else []
         if len(fields) > 1 and unquote(fields[1]) != self.name:
             raise _error(LockError, "this is not a lease of this lock", self.name)
-        with _redis_errors(self.name):
-            self._set_guard(self._client.adopt(lease, **options))
+        client = self._client
+        self._set_guard(await self._call(client.adopt, client.adopt_async, lease, **options))
         self.local.expires_at = None  # the earlier owner may have extended it
 
-    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
-        """Add to the TTL, up to 24 hours in all, or replace it with a longer one."""
+    async def _extend(self, additional_time: float, replace_ttl: bool) -> bool:
         guard = self._acquired("extend")
         if not self.timeout:
             kind = LockError if self.timeout is None else LockNotOwnedError
             raise _error(kind, "cannot extend a lock that has no timeout", self.name)
         if self.timeout > _MAX_TTL:
             raise _error(LockError, "cannot extend a timeout of more than 24 h", self.name)
-        with _redis_errors(self.name):
-            ttl, left, now = additional_time, self._time_left(guard), time.monotonic()
-            if not replace_ttl and ttl <= _MAX_TTL:  # the guard refuses a longer one
-                ttl = min(ttl + left, _MAX_TTL)
-            guard.extend(max(ttl, _MIN_TTL))
+        ttl, left, now = additional_time, await self._time_left(guard), time.monotonic()
+        if not replace_ttl and ttl <= _MAX_TTL:  # the guard refuses a longer one
+            ttl = min(ttl + left, _MAX_TTL)
+        await self._call(guard.extend, guard.extend_async, max(ttl, _MIN_TTL))
         self.local.expires_at = now + max(ttl, left)
         return True
 
-    def reacquire(self) -> bool:
-        """Reset the TTL to `timeout`."""
-        if self.timeout == 0 and self.owned():
+    async def _reacquire(self) -> bool:
+        if self.timeout == 0 and await self._owned():
             return True
-        return self.extend(self.timeout or 0, replace_ttl=True)
+        return await self._extend(self.timeout or 0, replace_ttl=True)
 
-    def locked(self) -> bool:
-        """Whether anyone holds the lock."""
-        with _redis_errors(self.name):
-            return bool(self._client.inspect(self.name).holders)
+    async def _holders(self) -> list[Holder]:
+        client = self._client
+        return (await self._call(client.inspect, client.inspect_async, self.name)).holders
 
-    def owned(self) -> bool:
-        """Whether this object holds the lock, according to the server."""
+    async def _owned(self) -> bool:
         if not (guard := self.guard):
             return False
-        with _redis_errors(self.name):
-            holders = self._client.inspect(self.name).holders
+        holders = await self._holders()
         return guard.held and any(it.fencing_token == guard.fencing_token for it in holders)
 
-    def __enter__(self) -> Self:
-        if not self.acquire():
+    def _entered(self, is_acquired: bool) -> Self:
+        if not is_acquired:
             raise _error(LockError, "timed out waiting for the lock", self.name)
         return self
 
-    def __exit__(self, *exception: object) -> None:
+    @contextmanager
+    def _exiting(self) -> Iterator[None]:
         try:
-            self.release()
+            yield
         except LockError as error:
             if self.raise_on_release_error:
                 raise
@@ -186,13 +207,13 @@ class Lock:
         self.local.guard = guard
         self.local.token = None if guard is None else b"%d" % guard.fencing_token
 
-    def _time_left(self, guard: Guard) -> float:
+    async def _time_left(self, guard: Guard) -> float:
         """The key's TTL. `guard.remaining` is shorter by the allowance for clock drift."""
         left: float | None = None
         if expires_at := getattr(self.local, "expires_at", None):
             left = expires_at - time.monotonic()
         elif guard.held:
-            for holder in self._client.inspect(self.name).holders:
+            for holder in await self._holders():
                 if holder.fencing_token == guard.fencing_token:
                     left = holder.remaining
         return max(left or 0, guard.remaining)
@@ -203,6 +224,121 @@ class Lock:
         return self.guard
 
 
+class Lock(_Base):
+    """redis-py's `Lock` with FIFO waiting and, through `guard`, a fencing token.
+
+    Without a `timeout` the lock is renewed while its process lives. `sleep` has no effect, because
+    waiters are notified. Pass `client` (with `prefix=""`) if the connection settings cannot be
+    derived from `redis`. `check_transaction` is the option of `Client.lock`.
+
+    `local.token` is the fencing token as bytes between `acquire` and `release`, and otherwise
+    `None`. Unlike redis-py's token, it is not the value of the lock's key.
+    """
+
+    _is_async = False
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: None = None,
+    ) -> bool:
+        """Return whether the lock was acquired."""
+        return complete(self._acquire(blocking, blocking_timeout, token))
+
+    def release(self) -> None:
+        """Release the lock. Raises `LockNotOwnedError` if it had been lost."""
+        complete(self._release())
+
+    def into_lease(self) -> str:
+        """Give the lock up without releasing it, and return a lease for `adopt` elsewhere."""
+        return complete(self._into_lease())
+
+    def adopt(self, lease: str) -> None:
+        """Own the lock that another process handed over. Its TTL starts again."""
+        complete(self._adopt(lease))
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """Add to the TTL, up to 24 hours in all, or replace it with a longer one."""
+        return complete(self._extend(additional_time, replace_ttl))
+
+    def reacquire(self) -> bool:
+        """Reset the TTL to `timeout`."""
+        return complete(self._reacquire())
+
+    def locked(self) -> bool:
+        """Whether anyone holds the lock."""
+        return bool(complete(self._holders()))
+
+    def owned(self) -> bool:
+        """Whether this object holds the lock, according to the server."""
+        return complete(self._owned())
+
+    def __enter__(self) -> Self:
+        return self._entered(self.acquire())
+
+    def __exit__(self, *exception: object) -> None:
+        with self._exiting():
+            self.release()
+
+
+class AsyncLock(_Base):
+    """`Lock` for the clients of `redis.asyncio`. As there, a loss does not cancel the task."""
+
+    _is_async = True
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: None = None,
+        *,
+        sleep: float | None = None,
+    ) -> bool:
+        """See `Lock.acquire`."""
+        return await self._acquire(blocking, blocking_timeout, token)
+
+    async def release(self) -> None:
+        """See `Lock.release`."""
+        await self._release()
+
+    async def into_lease(self) -> str:
+        """See `Lock.into_lease`."""
+        return await self._into_lease()
+
+    async def adopt(self, lease: str) -> None:
+        """See `Lock.adopt`."""
+        await self._adopt(lease)
+
+    async def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """See `Lock.extend`."""
+        return await self._extend(additional_time, replace_ttl)
+
+    async def reacquire(self) -> bool:
+        """See `Lock.reacquire`."""
+        return await self._reacquire()
+
+    async def locked(self) -> bool:
+        """See `Lock.locked`."""
+        return bool(await self._holders())
+
+    async def owned(self) -> bool:
+        """See `Lock.owned`."""
+        return await self._owned()
+
+    async def __aenter__(self) -> Self:
+        return self._entered(await self.acquire())
+
+    async def __aexit__(self, *exception: object) -> None:
+        with self._exiting():
+            await self.release()
+
+
+_BLOCKING = redis.Redis, redis.RedisCluster
+_ASYNC = redis.asyncio.Redis, redis.asyncio.RedisCluster
+
+
 def _error(kind: type[Exception], message: str, name: str) -> Exception:
     error = kind(message)
     vars(error)["lock_name"] = name
@@ -210,70 +346,10 @@ def _error(kind: type[Exception], message: str, name: str) -> Exception:
 
 
 @contextmanager
-def _redis_errors(name: str, unless: type[Error] | tuple[()] = ()) -> Iterator[None]:
+def _redis_errors(name: str) -> Iterator[None]:
     """Raise the exceptions that code written for redis-py catches."""
     try:
         yield
-    except unless:
-        raise
     except Error as error:
         kinds = {Lost: LockNotOwnedError, Unavailable: redis.ConnectionError}
         raise _error(kinds.get(type(error), redis.RedisError), str(error), name) from error
-
-
-def _client(url: str, provider: redis.CredentialProvider | None) -> Client:
-    key = url, id(provider)
-    if key not in _clients:
-        # setdefault is atomic. A client that loses the race has not connected yet.
-        client = Client(url, prefix="") if provider is None else _with_provider(url, provider)
-        if _clients.setdefault(key, client) is client and provider is not None:
-            weakref.finalize(provider, _clients.pop, key).atexit = False
-    return _clients[key]
-
-
-def _with_provider(url: str, provider: redis.CredentialProvider) -> Client:
-    *user, _ = provider.get_credentials()
-    # The client must not keep the provider alive, or neither would ever be collected.
-    source = weakref.proxy(provider)
-
-    def password() -> str:
-        *current_user, current = source.get_credentials()
-        if current_user != user:
-            raise ValueError("the credential provider changed the user; only passwords can rotate")
-        return str(current)
-
-    login = f"{quote(user[0], safe='')}@" if user else ""
-    return Client(url.replace("://", f"://{login}", 1), prefix="", password=password)
-
-
-def _connect_arguments(client: redis.Redis) -> tuple[str, redis.CredentialProvider | None]:
-    schemes: dict[object, str] = {
-        redis.Connection: "redis",
-        redis.SSLConnection: "rediss",
-        redis.UnixDomainSocketConnection: "unix",
-    }
-    pool = getattr(client, "connection_pool", None)
-    if pool is None or not (scheme := schemes.get(pool.connection_class)):
-        raise _needs_client("Sentinel, Cluster or a custom connection class")
-    settings = {key: value for key, value in pool.connection_kwargs.items() if value}
-    for key in settings.keys() - _IMPLIED_TLS - _TLS_FILES.keys():
-        if key.startswith("ssl_") or key == "redis_connect_func":
-            raise _needs_client(key)
-    user, password = (quote(settings.get(it, ""), safe="") for it in ("username", "password"))
-    login = f"{user}:{password}@" if user or password else ""
-    if scheme == "unix":
-        place = quote(settings["path"])
-    else:
-        host, port = settings.get("host", "localhost"), settings.get("port", 6379)
-        place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    query = f"db={settings.get('db', 0)}"
-    for key, option in _TLS_FILES.items():
-        query += f"&{option}={quote(str(settings[key]))}" if key in settings else ""
-    return f"{scheme}://{login}{place}?{query}", settings.get("credential_provider")
-
-
-def _needs_client(what: str) -> Invalid:
-    return Invalid(
-        f"cannot derive a URL from a Redis client that uses {what}: pass lock_class="
-        'functools.partial(leasehold.redis.Lock, client=leasehold.connect(url, prefix=""))'
-    )

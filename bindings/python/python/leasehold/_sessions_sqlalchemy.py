@@ -1,0 +1,109 @@
+"""Keeps a lock for the changes that a SQLAlchemy session has not flushed when the block ends."""
+
+import os
+from typing import Any
+from weakref import WeakSet
+
+from sqlalchemy.engine import Engine
+from sqlalchemy.orm import Session, SessionTransaction
+
+from ._calls import has_running_loop
+from ._connection import test_stores
+from ._holds import Hold, open_holds
+from ._hooks import wrap
+from ._transactions import Transactions, await_releases
+from ._transactions_sqlalchemy import Changes, current_changes, roots
+
+sessions = Transactions(Changes)
+
+
+def _use(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
+    holds = open_holds()
+    if not (changes := sessions.of(session) if holds else sessions.find(session)):
+        return method(session, *args, **kwargs)
+    for hold in holds:
+        hold.notes(_keep_for_changes, WeakSet).add(session)
+    refused = [it for it in changes.roots if it.refusal]
+    with changes, current_changes.set(changes):
+        result = method(session, *args, **kwargs)
+    # Not from the statement, because after an error in a flush, `with session.begin()` would roll
+    # back without one. And a session on a connection may be in a test, which never commits.
+    for root in changes.roots.difference(refused):
+        if root.refusal and isinstance(session.bind, Engine):
+            raise root.refusal()
+    return result
+
+
+def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
+    """A claim on this connection covers the session's changes too."""
+    connection = _use(method, session, *args, **kwargs)
+    if (changes := sessions.find(session)) and (root := connection.get_transaction()):
+        changes.roots.add(roots.of(root))
+    return connection
+
+
+def _keep_for_changes(hold: Hold, used: WeakSet[Any]) -> None:
+    for session in used:
+        if _has_changes(session) and not (changes := sessions.of(session)).is_claimed(hold):
+            changes.keep([hold])
+
+
+def _has_changes(session: Any) -> bool:
+    try:
+        return bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
+    except Exception:  # a thread that outlives the block is changing it, or a comparison has failed
+        return True
+
+
+def _flush(method: Any, session: Any, *args: Any, **kwargs: Any) -> None:
+    flushed = False
+    try:
+        _use(method, session, *args, **kwargs)
+        flushed = True
+    finally:
+        if (changes := sessions.find(session)) and changes.holds and not _has_changes(session):
+            _await(changes.end(committed=flushed))
+
+
+def _commit(method: Any, level: Any, *args: Any, **kwargs: Any) -> Any:
+    if not (changes := _changes_of(level)):
+        return method(level, *args, **kwargs)
+    with current_changes.set(changes):
+        return method(level, *args, **kwargs)
+
+
+def _changes_of(level: Any) -> Changes | None:
+    """None unless `level` is the outermost transaction of its session, and has not ended."""
+    changes = None if level.session is None else sessions.find(level.session)
+    return changes if changes and level.session.get_transaction() is level else None
+
+
+def _close(method: Any, level: Any, *args: Any, **kwargs: Any) -> Any:
+    """A commit, a rollback and a close all end here."""
+    session = level.session  # SQLAlchemy 1.4 clears it
+    if not (changes := _changes_of(level)):
+        return method(level, *args, **kwargs)
+    try:
+        method(level, *args, **kwargs)
+    finally:
+        releases = sessions.end(session, committed=False)
+        # A test binds its session to a transaction that it will only roll back.
+        if test_stores or "PYTEST_CURRENT_TEST" in os.environ:
+            releases += (it for root in changes.roots for it in root.end(committed=True))
+        _await(releases)
+
+
+def _await(releases: list[Any]) -> None:
+    if not has_running_loop():
+        await_releases(releases)
+
+
+_USES = ("execute", "scalar", "scalars", "get", "add", "add_all", "delete", "merge")
+wrap(
+    (SessionTransaction, "commit", _commit),
+    (SessionTransaction, "close", _close),
+    (Session, "flush", _flush),
+    (Session, "connection", _connection),
+    *((Session, it, _use) for it in _USES),
+    *((Session, it, _use) for it in ("delete_all", "merge_all") if hasattr(Session, it)),  # 2.1
+)

@@ -1,0 +1,50 @@
+"""Tells what a SQL statement does, as far as its text shows that."""
+
+import re
+from enum import Enum, auto
+
+
+class Kind(Enum):
+    READ = auto()
+    """It changes no row."""
+    WRITE = auto()
+    """It may change rows. An unknown statement counts, because keeping a lock is always safe."""
+    CLAIM = auto()
+    SAVEPOINT = auto()
+    ROLLBACK = auto()
+    """Back to a savepoint."""
+
+
+_COMMENT = r"/\*.*?\*/|--[^\n]*"
+_FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_COMMENT})*+(\w*)")
+_READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DECLARE FETCH CLOSE LOCK SET PRAGMA
+    BEGIN START RELEASE COMMIT"""
+_KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
+    "SAVEPOINT": Kind.SAVEPOINT,
+    "ROLLBACK": Kind.ROLLBACK,
+}
+# In a common table expression, after one, or as a further statement.
+_INNER_WRITE = re.compile(rf"(?is)[();](?:\s|{_COMMENT})*+(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s")
+_FROM = re.compile(r"(?i)\bFROM\b")
+_LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
+
+
+def kind_of(sql: str) -> Kind:
+    if sql.startswith("INSERT INTO fences (resource, fence) "):
+        return Kind.CLAIM
+    word = _FIRST_WORD.match(sql)
+    kind = _KINDS.get(word[1].upper() if word else "", Kind.WRITE)
+    return Kind.WRITE if kind is Kind.READ and _INNER_WRITE.search(sql) else kind
+
+
+def reads_rows(sql: str) -> bool:
+    return bool(_FROM.search(sql))
+
+
+def locks_rows(sql: str) -> bool:
+    """MySQL answers such a read with the current rows, and not from the transaction's snapshot."""
+    return bool(_LOCKING.search(sql))
+
+
+def savepoint_name(sql: str) -> str:
+    return sql.split()[-1]

@@ -1,0 +1,496 @@
+"""A lock lasts until the SQLAlchemy transaction that wrote under it has ended."""
+
+import asyncio
+import contextvars
+import gc
+import os
+import unittest
+import warnings
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from unittest import mock
+
+import redis.asyncio
+import sqlalchemy as sa
+from fastapi import Depends, FastAPI
+from fastapi.testclient import TestClient
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+
+from bank import MYSQL, Account, Bank
+from leasehold import Invalid, Lost
+from leasehold.fence import claim, claim_async
+from leasehold.redis import AsyncLock
+from leasehold.testing import memory_store
+from projects import POSTGRES
+from support import REDIS, TIMEOUT, until
+
+DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
+
+
+def deposit(session):
+    session.get_one(Account, 7).balance += 1
+
+
+CHANGES = [
+    deposit,
+    lambda it: (deposit(it), it.flush()),
+    lambda it: it.execute(DEPOSIT),
+    lambda it: it.add(Account(id=8, balance=1)),
+    lambda it: it.query(Account).update({"balance": 1}),
+    lambda it: it.execute(sa.text("UPDATE accounts SET balance = 1")),
+    lambda it: it.connection().exec_driver_sql("/* why */ update accounts set balance = 1"),
+    lambda it: it.bulk_update_mappings(Account, [{"id": 7, "balance": n} for n in (1, 2)]),
+    lambda it: it.delete(it.get(Account, 7)),
+]
+
+
+class SqlAlchemy(Bank):
+    def locked(self, work, *arguments, name="a"):
+        return self.locks.locked(name)(work)(*arguments)
+
+    def test_contending_sessions_and_connections_store_every_update(self):
+        def in_a_session():
+            with Session(self.engine) as session, session.begin():
+                self.locked(deposit, session)
+
+        def on_a_connection():
+            with self.engine.begin() as db, self.locks.lock("a"):
+                balance = db.scalar(sa.select(Account.balance))
+                db.execute(sa.update(Account).values(balance=balance + 1))
+
+        self.assertEqual((self.contend(in_a_session), self.balance()), ([], 100))
+        self.assertEqual((self.contend(on_a_connection), self.balance()), ([], 200))
+
+    def test_each_change_keeps_the_lock_until_each_kind_of_end(self):
+        for end in (Session.rollback, Session.close, Session.invalidate, Session.commit):
+            for number, change in enumerate(CHANGES):
+                with self.subTest(f"{end} {number}"), Session(self.engine) as session:
+                    self.locked(change, session)
+                    self.assertFalse(self.is_free("a"))
+                    end(session)
+                    self.assertTrue(self.is_free("a"))
+
+    def test_a_write_counts_wherever_the_statement_has_it(self):
+        sqlite = sa.create_engine("sqlite://")
+        self.addCleanup(sqlite.dispose)
+        Account.metadata.create_all(sqlite)
+        writes = [(sqlite, sa.text("INSERT INTO accounts VALUES (8, 0) RETURNING id"))]
+        if self.database == POSTGRES:
+            writes += [(self.engine, sa.select(DEPOSIT.returning(Account.id).cte()))]
+            writes += [(self.engine, sa.text("SELECT 1; DELETE FROM accounts RETURNING id"))]
+        for engine, statement in writes:
+            with self.subTest(str(statement)), engine.connect() as db:
+                self.locked(db.scalar, statement)
+                self.assertFalse(self.is_free("a"))
+
+    def test_a_commit_a_read_or_autocommit_keeps_nothing(self):
+        with Session(self.engine) as session:
+            with self.locks.lock("a"):
+                deposit(session)
+                session.commit()
+                session.get_one(Account, 7).balance += 0
+            self.assertTrue(session.in_transaction() and self.is_free("a"))
+        automatic = sa.create_engine(self.address, isolation_level="AUTOCOMMIT")
+        self.addCleanup(automatic.dispose)
+        for engine in (automatic, self.engine.execution_options(isolation_level="AUTOCOMMIT")):
+            with engine.connect() as db:
+                self.locked(db.execute, DEPOSIT)
+                self.assertTrue(self.is_free("a"))
+        self.assertEqual(self.balance(), 3)
+
+    def test_in_autocommit_mode_an_unflushed_change_needs_the_lock_until_its_flush(self):
+        with Session(self.engine.execution_options(isolation_level="AUTOCOMMIT")) as session:
+            self.locked(deposit, session)
+            self.assertFalse(self.is_free("a"))
+            session.flush()
+            self.assertTrue(self.is_free("a"))
+            self.locked(deposit, session)
+            self.lose()
+            self.assertRaises(Lost, session.commit)
+        self.assertEqual(self.balance(), 1)
+
+    def test_a_transaction_counts_if_an_event_begins_it(self):
+        """SQLAlchemy's manual recommends this for SQLite."""
+        sqlite = sa.create_engine("sqlite://", connect_args={"isolation_level": None})
+        self.addCleanup(sqlite.dispose)
+        sa.event.listen(sqlite, "begin", lambda it: it.exec_driver_sql("BEGIN"))
+        Account.metadata.create_all(sqlite)
+        with sqlite.connect() as db:
+            self.locked(db.execute, sa.insert(Account).values(id=8, balance=0))
+            self.assertFalse(self.is_free("a"))
+
+    def test_a_claim_lets_the_lock_end_with_its_block(self):
+        with Session(self.engine) as session:
+            for target in (lambda: session, session.connection):
+                for change in CHANGES[:3]:
+                    with self.locks.lock("a") as guard:
+                        claim(target(), guard)
+                        change(session)
+                    self.assertTrue(self.is_free("a"))
+                    session.commit()
+        self.assertEqual(self.balance(), 6)
+
+    def test_a_write_to_the_program_s_own_table_of_fences_is_no_claim(self):
+        with self.engine.connect() as db:
+            db.execute(sa.text("ALTER TABLE fences RENAME COLUMN fence TO height"))
+            self.locked(
+                db.execute, sa.text("INSERT INTO fences (resource, height) VALUES ('a', 2)")
+            )
+            self.assertFalse(self.is_free("a"))
+
+    def test_an_error_in_the_block_is_unchanged_and_keeps_the_lock(self):
+        @dataclass(frozen=True)
+        class Rejected(Exception):
+            pass
+
+        with Session(self.engine) as session:
+            # unittest cannot report an error that has a frozen one as its context.
+            with self.assertRaises(Exception) as raised, self.locks.lock("a"):
+                deposit(session)
+                raise Rejected
+            self.assertIsInstance(raised.exception, Rejected)
+            self.assertFalse(self.is_free("a"))
+            session.commit()
+        self.assertEqual((self.is_free("a"), self.balance()), (True, 1))
+
+    def test_a_savepoint_ends_nothing(self):
+        with Session(self.engine) as session:
+            self.locked(deposit, session)
+            with session.begin_nested():
+                pass
+            with self.locks.lock("b"), suppress(KeyError), session.begin_nested():
+                session.execute(DEPOSIT)
+                raise KeyError
+            self.assertEqual(len(self.locks.list()), 2)
+            session.commit()
+        self.assertEqual((self.locks.list(), self.balance()), ([], 1))
+
+    def test_an_after_commit_listener_finds_the_lock_free(self):
+        with Session(self.engine) as session:
+            seen = []
+            sa.event.listen(session, "after_commit", lambda _: seen.append(self.is_free("a")))
+            self.locked(deposit, session)
+            session.commit()
+        self.assertEqual(seen, [True])
+
+    def test_a_session_in_an_outer_transaction_keeps_the_lock_for_that(self):
+        for mode in ("create_savepoint", "rollback_only"):
+            with self.engine.begin() as db:
+                with Session(db, join_transaction_mode=mode) as session:
+                    self.locked(deposit, session)
+                    session.commit()
+                self.assertFalse(self.is_free("a"))
+            self.assertTrue(self.is_free("a"))
+        self.assertEqual(self.balance(), 2)
+
+    def test_a_test_s_outer_transaction_keeps_nothing(self):
+        for test in (memory_store(), mock.patch.dict(os.environ, PYTEST_CURRENT_TEST="test")):
+            with test, self.engine.connect() as db:
+                db.begin()
+                with Session(db, join_transaction_mode="create_savepoint") as session:
+                    self.locked(deposit, session)
+                    self.assertFalse(self.is_free("a"))
+                    session.commit()
+                    self.assertTrue(self.is_free("a"))
+                    self.locked(lambda: (deposit(session), session.commit()))
+                    self.assertTrue(self.is_free("a"))
+
+    def test_a_collected_session_or_connection_releases(self):
+        for new, change in ((Session, deposit), (Session, CHANGES[2]), (sa.Connection, CHANGES[2])):
+            owner = new(self.engine)
+            self.locked(change, owner)
+            self.assertFalse(self.is_free("a"))
+            del owner
+            gc.collect()
+            until(lambda: self.is_free("a"))
+
+    def test_a_failed_flush_releases(self):
+        with Session(self.engine) as session:
+            self.locked(session.add, Account(id=7, balance=0))
+            self.assertRaises(sa.exc.IntegrityError, session.commit)
+            self.assertTrue(self.is_free("a"))
+
+    def test_a_killed_connection_releases(self):
+        with Session(self.engine) as session:
+            self.locked(session.execute, DEPOSIT)
+            self.kill(lambda sql: session.scalar(sa.text(sql)))
+            self.assertRaises(sa.exc.DBAPIError, session.commit)
+            self.assertTrue(self.is_free("a"))
+
+    def test_a_commit_after_a_loss_rolls_back_and_fails_again(self):
+        self.enterContext(warnings.catch_warnings(action="error"))
+        for change in CHANGES[:3]:
+            with Session(self.engine) as session:
+                self.locked(change, session)
+                self.lose()
+                self.assertRaisesRegex(Lost, "rolled back", session.commit)
+                self.assertRaisesRegex(Lost, "rolled back", session.commit)
+                with self.engine.begin() as db:
+                    db.execute(sa.select(Account.id).with_for_update(nowait=True))
+                session.rollback()
+                session.commit()
+        fails = self.assertRaises(Lost)
+        with fails, self.engine.begin() as db, suppress(Lost), self.locks.lock("a"):
+            db.execute(DEPOSIT)
+            self.lose()
+        with self.engine.begin() as db:  # from the pool, without the earlier write
+            db.execute(DEPOSIT)
+        self.assertEqual(self.balance(), 1)
+
+    def test_a_job_whose_unflushed_change_is_rolled_back_has_failed(self):
+        with Session(self.engine) as session:
+            for name, end in (("committed", session.commit), ("rolled back", session.rollback)):
+                self.locks.once_per(name, "24h", record=True).run(deposit, session)
+                end()
+        self.assertEqual([it.last_run.outcome for it in self.locks.jobs()], ["succeeded", "failed"])
+
+    def test_a_pooled_thread_does_not_pass_its_lock_to_the_next_call(self):
+        with Session(self.engine) as session, ThreadPoolExecutor(1) as pool:
+
+            def call(*work):
+                return pool.submit(contextvars.copy_context().run, *work).result()
+
+            call(self.locked, deposit, session)
+            self.assertIsNone(call(self.locks.lock("a").try_acquire))
+            call(session.commit)
+            self.assertTrue(self.is_free("a"))
+
+    def test_calls_that_share_a_pool_s_context_lose_no_update(self):
+        for change in CHANGES[:2]:
+            first, second = (self.enterContext(Session(self.engine)) for _ in "12")
+            before = self.balance()
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(self.locked, change, first).result()
+                pool.submit(self.locked, deposit, second).result()
+            first.commit()
+            self.assertRaisesRegex(Invalid, "took the lock again", second.commit)
+            second.rollback()
+            self.assertEqual((self.balance(), self.is_free("a")), (before + 1, True))
+
+    def other_database(self):
+        other = sa.create_engine("sqlite://")
+        self.addCleanup(other.dispose)
+        with other.begin() as db:
+            Account.metadata.create_all(db)
+            db.execute(sa.insert(Account).values(id=7, balance=0))
+        return other
+
+    def test_a_later_block_may_use_another_database(self):
+        with Session(self.engine) as first, Session(self.other_database()) as second:
+            for session in (first, second, first):
+                self.locked(deposit, session)
+            second.commit()
+            first.commit()
+        self.assertEqual((self.balance(), self.is_free("a")), (2, True))
+
+    def test_after_a_loss_a_session_commits_to_none_of_its_databases(self):
+        other = self.other_database()
+        for _ in range(12):  # SQLAlchemy commits them in a random order
+            with Session(self.engine) as session:
+                session.execute(DEPOSIT, bind_arguments={"bind": other})
+                self.locked(deposit, session)
+                self.lose()
+                self.assertRaises(Lost, session.commit)
+        with other.connect() as db:
+            self.assertEqual((db.scalar(sa.select(Account.balance)), self.balance()), (0, 0))
+
+    def test_a_default_may_need_a_query_of_its_own(self):
+        key = sa.Column("id", sa.Integer, primary_key=True, default=sa.func.abs(-8))
+        columns = key, sa.Column("balance", sa.Integer)
+        table = sa.Table("accounts", sa.MetaData(), *columns, implicit_returning=False)
+        with self.engine.begin() as db:
+            self.locked(db.execute, table.insert().values(balance=1))
+        self.assertEqual(self.balance(), 1)
+
+    def test_another_thread_s_transaction_is_its_own(self):
+        with Session(self.engine) as session:
+            self.locked(self.elsewhere, session.execute, DEPOSIT)
+            self.assertTrue(self.is_free("a"))
+
+    def test_a_thread_that_outlives_the_block_keeps_the_lock_for_its_own_transaction(self):
+        def audit(await_the_end):
+            with Session(self.engine) as session:
+                session.execute(DEPOSIT)
+                deposit(session)
+                await_the_end()
+                session.commit()
+
+        self.outlive_a_block(audit)
+        self.assertEqual(self.balance(), 2)
+
+    def test_the_driver_and_a_function_are_not_seen(self):
+        with self.engine.begin() as db:
+            with self.locks.lock("a"):
+                db.connection.cursor().execute("UPDATE accounts SET balance = 1")
+            self.assertTrue(self.is_free("a"))
+
+    def test_fastapi_stores_what_it_answers_with_a_commit_in_a_dependency(self):
+        app = FastAPI()
+
+        def transaction():
+            with Session(self.engine) as session, session.begin():
+                yield session
+
+        @app.post("/")
+        def endpoint(session=Depends(transaction)):  # noqa: B008
+            self.locked(deposit, session)
+
+        with TestClient(app) as client:
+            errors = self.contend(lambda: client.post("/").raise_for_status())
+        self.assertEqual((errors, self.balance()), ([], 100))
+
+    def test_no_listener_is_added(self):
+        with Session(self.engine) as session, self.locks.lock("a"):
+            for target in (session, self.engine, sa.inspect(Account)):
+                names = target.dispatch._event_names
+                self.assertEqual([it for it in names if getattr(target.dispatch, it)], [])
+
+
+class SqlAlchemyOnMysql(SqlAlchemy):
+    database, driver = MYSQL, "mysql+pymysql"
+
+
+class SqlAlchemyWithPsycopg2(SqlAlchemy):
+    """Its dialect has its own method for a batch."""
+
+    driver = "postgresql+psycopg2"
+
+
+class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
+    async_driver = "postgresql+asyncpg"
+
+    async def asyncSetUp(self):
+        address = self.address.set(drivername=self.async_driver)
+        self.async_engine = create_async_engine(address, isolation_level="READ COMMITTED")
+        self.addAsyncCleanup(self.async_engine.dispose)
+        self.session = await self.enterAsyncContext(AsyncSession(self.async_engine))
+
+    async def test_contending_tasks_store_every_update_and_a_child_task_waits(self):
+        async def work():
+            for _ in range(25):
+                async with AsyncSession(self.async_engine) as session, session.begin():
+                    for _ in range(2):
+                        async with self.locks.lock("a"):
+                            (await session.get_one(Account, 7)).balance += 1
+                    child = asyncio.create_task(self.locks.lock("a").try_acquire_async())
+                    self.assertIsNone(await child)
+
+        await asyncio.gather(*(work() for _ in range(4)))
+        self.assertEqual((self.balance(), self.is_free("a")), (200, True))
+
+    async def test_a_write_of_the_task_a_child_or_a_thread_keeps_the_lock(self):
+        for start in (lambda it: it, asyncio.create_task):
+            async with self.locks.lock("a"):
+                await start(self.session.execute(DEPOSIT))
+            self.assertFalse(self.is_free("a"))
+            await self.session.commit()
+            self.assertTrue(self.is_free("a"))
+        with Session(self.engine) as session:
+            async with self.locks.lock("a"):
+                await asyncio.to_thread(session.execute, DEPOSIT)
+            self.assertFalse(self.is_free("a"))
+
+    async def test_autocommit_keeps_nothing(self):
+        automatic = self.async_engine.execution_options(isolation_level="AUTOCOMMIT")
+        async with automatic.connect() as db:
+            async with self.locks.lock("a"):
+                await db.execute(DEPOSIT)
+            self.assertTrue(self.is_free("a"))
+
+    async def test_the_replacement_for_redis_py_s_lock_follows_the_same_rules(self):
+        lock = AsyncLock(redis.asyncio.from_url(REDIS), "a", timeout=60, client=self.locks)
+        async with self.session.begin():
+            for _ in range(2):
+                async with lock:
+                    (await self.session.get_one(Account, 7)).balance += 1
+            self.assertTrue(await lock.locked() and not await lock.owned())
+        self.assertEqual((await lock.locked(), self.balance()), (False, 2))
+
+    async def test_a_commit_after_a_loss_fails(self):
+        with self.assertRaises(Lost):
+            async with self.session.begin():
+                async with self.locks.lock("a"):
+                    await self.session.execute(DEPOSIT)
+                self.lose()
+        self.assertEqual(self.balance(), 0)
+
+    async def test_a_cancelled_task_releases(self):
+        has_written = asyncio.Event()
+
+        async def work():
+            async with AsyncSession(self.async_engine) as session:
+                async with self.locks.lock("a"):
+                    await session.execute(DEPOSIT)
+                has_written.set()
+                await asyncio.Future()
+
+        task = asyncio.create_task(work())
+        await has_written.wait()
+        task.cancel()
+        await asyncio.wait([task])
+        self.assertEqual((self.is_free("a"), self.balance()), (True, 0))
+
+    async def test_a_cancelled_wait_for_further_names_leaves_the_kept_lock(self):
+        async with self.locks.lock("b"), self.session.begin():
+            async with self.locks.lock("a"):
+                await self.session.execute(DEPOSIT)
+            with self.assertRaises(TimeoutError):
+                async with asyncio.timeout(0.05):
+                    await self.locks.lock("a", "b").acquire_async()
+            async with self.locks.lock("a", wait=0):
+                pass
+        self.assertEqual((self.locks.list(), self.balance()), ([], 1))
+
+    async def test_a_task_that_fails_under_a_lock_is_not_kept(self):
+        async def fail():
+            engine = self.session.bind
+            async with self.locks.lock("a"), engine.begin() as db, AsyncSession(db) as session:
+                await session.get(Account, 7)
+                raise KeyError
+
+        task = weakref.ref(asyncio.create_task(fail()))
+        with suppress(KeyError):
+            await task()
+        # The loop's callback that has resumed this coroutine still has the task.
+        await asyncio.sleep(0)
+        gc.collect()
+        self.assertIsNone(task())
+
+    async def test_an_object_from_before_the_lock_needs_a_claim_or_a_refresh(self):
+        account = await self.session.get_one(Account, 7)
+        with self.assertRaisesRegex(Invalid, "before the lock"):
+            async with self.locks.lock("a"):
+                (await self.session.get_one(Account, 7)).balance += 1
+                await self.session.commit()
+        await self.session.rollback()
+        await self.session.refresh(account)
+        async with self.locks.lock("a") as guard:
+            await claim_async(self.session, guard)
+            (await self.session.get_one(Account, 7)).balance += 1
+        self.assertTrue(self.is_free("a"))
+        await self.session.commit()
+        self.assertEqual(self.balance(), 1)
+
+    async def test_a_task_that_outlives_the_block_keeps_the_lock_for_its_own_transaction(self):
+        written, ended = asyncio.Event(), asyncio.Event()
+
+        async def audit():
+            await self.session.execute(DEPOSIT)
+            written.set()
+            await ended.wait()
+            await self.session.commit()
+
+        async with asyncio.timeout(TIMEOUT), self.locks.lock("a"):
+            task = asyncio.create_task(audit())
+            await written.wait()
+        self.assertFalse(self.is_free("a"))
+        ended.set()
+        await task
+        self.assertEqual((self.is_free("a"), self.balance()), (True, 1))
+
+
+class AsyncioOnMysql(Asyncio):
+    database, driver, async_driver = MYSQL, "mysql+pymysql", "mysql+aiomysql"
