@@ -40,12 +40,13 @@ pub(super) fn object(folder: &Path, key: &str) -> Result<Path, Failure> {
         }
         part += text.len() - before;
     }
-    if folder.as_ref().len() + text.len() >= LONGEST {
+    let object = beneath(folder, &text)?;
+    if object.as_ref().len() > LONGEST {
         let message = "the name is too long for an object in a bucket";
         let hint = "the limit is 1024 bytes with the folder; characters such as / count as three";
         return Err(Failure::invalid(message).with_hint(hint));
     }
-    beneath(folder, &text)
+    Ok(object)
 }
 
 /// What the objects of all keys with this `prefix` begin with, if that narrows a listing. It ends
@@ -110,6 +111,15 @@ mod tests {
         }
         let error = object(&Path::ROOT, &"/".repeat(512)).unwrap_err();
         assert!(error.to_string().contains("too long"), "{error}");
+    }
+
+    #[test]
+    fn the_longest_object_name_is_accepted_with_and_without_a_folder() {
+        for folder in ["", "locks"].map(Path::from) {
+            let name = |letters| "/".repeat(320) + &"a".repeat(letters);
+            let objects = (0..100).map_while(|it| object(&folder, &name(it)).ok());
+            assert_eq!(objects.last().unwrap().as_ref().len(), 1024, "{folder}");
+        }
     }
 
     proptest! {
