@@ -241,7 +241,12 @@ impl Command {
 
     fn follow(&mut self, leader: Pid) {
         self.leader = Some(leader);
-        self.tree.follow(leader, self.config.daemons_stay);
+        self.tree.follow(leader, self.config.daemons);
+    }
+
+    fn set_exit(&mut self, exit: Exit) {
+        self.exit = Some(exit);
+        self.tree.note_exit(exit);
     }
 
     /// The command's process ID, unless the guard process was killed before it could report that.
@@ -277,7 +282,7 @@ impl Command {
         match report {
             Some(Report::Stopped(signal)) => stopped(signal),
             Some(Report::Ended(exit)) => {
-                self.exit = Some(exit);
+                self.set_exit(exit);
                 CommandEvent::Other
             }
             Some(Report::Terminating) => {
@@ -406,9 +411,10 @@ impl Command {
                 guard.is_reaped |= Exit::of(status).is_some();
             } else if Some(pid) == self.leader && self.exit.is_none() {
                 // Only the first exit counts, because a later one is that of a reused ID.
-                match status.stopping_signal() {
-                    Some(signal) => event = stopped(signal),
-                    None => self.exit = Exit::of(status),
+                if let Some(signal) = status.stopping_signal() {
+                    event = stopped(signal);
+                } else if let Some(exit) = Exit::of(status) {
+                    self.set_exit(exit);
                 }
             }
         }

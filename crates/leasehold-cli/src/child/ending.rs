@@ -6,6 +6,7 @@ use leasehold::Loss;
 use nix::{sys::signal::Signal, unistd::Pid};
 
 use super::{
+    Daemons,
     plan::{self, Plan},
     supervise::{OnLost, Supervisor},
 };
@@ -163,13 +164,20 @@ impl Supervisor<'_> {
         );
     }
 
-    const fn hint_for_descendants(&self) -> &'static str {
-        if !self.options.daemons_stay {
+    fn hint_for_descendants(&self) -> &'static str {
+        let daemons = self.options.daemons;
+        if daemons == Daemons::Wait {
             " (--leave-daemons does not wait for daemons)"
-        } else if self.ending.is_none() && !self.told_to_end {
-            " (start a daemon with setsid; a cron job can also use --allow-overlap)"
-        } else {
+        } else if self.ending.is_some() || self.told_to_end {
             ""
+        } else if self
+            .command
+            .exit()
+            .is_some_and(|it| !daemons.stay_after(it))
+        {
+            " (after a timeout or a signal, daemons count as work, unless the line has --leave-daemons)"
+        } else {
+            " (start a daemon with setsid --fork; a cron job can also use --allow-overlap)"
         }
     }
 

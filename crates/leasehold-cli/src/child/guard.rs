@@ -89,7 +89,7 @@ fn stand(command: &[OsString]) -> io::Result<()> {
         Err(error) => return tell(&mut wrapper, &Report::failure(Report::Refused, &error)),
     };
     // Whatever fails from here on, the command does not outlive this process.
-    tree.follow(leader, config.daemons_stay);
+    tree.follow(leader, config.daemons);
     tree.expect_kill(plan.kill);
     let mut guard = Guard {
         tree,
@@ -278,6 +278,7 @@ impl Guard {
                 self.report(&Report::Stopped(signal));
             } else if let Some(exit) = Exit::of(status) {
                 self.ended = Some(CLOCK.now());
+                self.tree.note_exit(exit);
                 self.report(&Report::Ended(exit));
             }
         }

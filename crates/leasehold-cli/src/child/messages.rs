@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use nix::unistd::Pid;
 
-use super::plan::Plan;
+use super::{Daemons, plan::Plan};
 use crate::{exit::Exit, output::Format, time::Instant};
 
 /// The first word of [`Report::Forked`].
@@ -16,7 +16,7 @@ pub(crate) struct GuardConfig {
     /// How long after the wrapper's end the command may live; `None` to let it be.
     pub(crate) grace: Option<Duration>,
     /// Whether descendants with a session of their own may stay.
-    pub(crate) daemons_stay: bool,
+    pub(crate) daemons: Daemons,
     /// Whether all descendants may stay if the command ends by itself.
     pub(crate) is_detached: bool,
     /// How the guard process writes; `None` for not at all.
@@ -70,8 +70,8 @@ impl Order {
                 let grace = config.grace.map(|grace| grace.as_nanos().to_string());
                 let grace = grace.unwrap_or_else(|| "none".into());
                 let format = config.format.map_or("none", Format::word);
-                let (daemons_stay, is_detached) = (config.daemons_stay, config.is_detached);
-                format!("duty {grace} {daemons_stay} {is_detached} {format}\n")
+                let (daemons, is_detached) = (config.daemons.word(), config.is_detached);
+                format!("duty {grace} {daemons} {is_detached} {format}\n")
             }
             Self::Set(name, value) => format!("set {name} {value}\n"),
             Self::Begin => "begin\n".into(),
@@ -89,9 +89,9 @@ impl Order {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         Some(match words[..] {
-            ["duty", grace, daemons_stay, is_detached, format] => Self::GuardConfig(GuardConfig {
+            ["duty", grace, daemons, is_detached, format] => Self::GuardConfig(GuardConfig {
                 grace: grace.parse().ok().map(Duration::from_nanos),
-                daemons_stay: daemons_stay.parse().ok()?,
+                daemons: Daemons::named(daemons)?,
                 is_detached: is_detached.parse().ok()?,
                 format: Format::named(format),
             }),
@@ -163,7 +163,7 @@ mod tests {
         };
         let config = GuardConfig {
             grace: Some(Duration::from_millis(250)),
-            daemons_stay: true,
+            daemons: Daemons::LeaveUnlessInterrupted,
             is_detached: false,
             format: Some(Format::Json),
         };

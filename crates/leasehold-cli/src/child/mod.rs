@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 
 pub(crate) use self::{
     command::Ready,
-    process_tree::ProcessTree,
+    process_tree::{Daemons, ProcessTree},
     remote::Remote,
     supervise::{OnLost, Options, Outcome, run},
 };

@@ -6,6 +6,7 @@ use nix::{poll::poll, sys::signal::Signal, unistd::Pid};
 use rustix::process::WaitStatus;
 
 use crate::{
+    exit::Exit,
     os::Descendants,
     signals::TERMINATING,
     time::{CLOCK, Instant},
@@ -14,10 +15,45 @@ use crate::{
 /// How long to wait for killed processes: one may hang in the kernel, or be another user's.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// What becomes of the descendants that have a session of their own and have lost their parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Daemons {
+    /// They keep the lock, like all others.
+    Wait,
+    /// They outlive the lock.
+    Leave,
+    /// They outlive the lock, unless something else than Leasehold has interrupted the command.
+    /// `timeout` kills `su` but not its work, which then looks like a daemon.
+    LeaveUnlessInterrupted,
+}
+
+impl Daemons {
+    pub(super) const fn word(self) -> &'static str {
+        match self {
+            Self::Wait => "wait",
+            Self::Leave => "leave",
+            Self::LeaveUnlessInterrupted => "leave-unless-interrupted",
+        }
+    }
+
+    pub(super) fn named(word: &str) -> Option<Self> {
+        let all = [Self::Wait, Self::Leave, Self::LeaveUnlessInterrupted];
+        all.into_iter().find(|it| it.word() == word)
+    }
+
+    /// Whether they may outlive the lock of a command that has ended by itself with `exit`.
+    pub(crate) fn stay_after(self, exit: Exit) -> bool {
+        // That is the status of `timeout`, or how a shell reports a signal.
+        let is_interrupted = matches!(exit.get(), 124 | 129..=192);
+        self == Self::Leave || self == Self::LeaveUnlessInterrupted && !is_interrupted
+    }
+}
+
 /// The descendants of this process, who are to end together.
 #[derive(Debug)]
 pub(crate) struct ProcessTree {
     descendants: Descendants,
+    daemons: Daemons,
     phase: KillPhase,
 }
 
@@ -41,15 +77,23 @@ impl ProcessTree {
     pub(crate) fn found(wrapper: Pid) -> io::Result<Self> {
         Ok(Self {
             descendants: Descendants::new(wrapper)?,
+            daemons: Daemons::Wait,
             phase: KillPhase::No,
         })
     }
 
-    /// From now on it is about the command `leader` and its descendants, of whom those with a
-    /// session of their own may stay if `daemons_stay`.
-    pub(crate) fn follow(&mut self, leader: Pid, daemons_stay: bool) {
-        self.descendants.follow(leader, daemons_stay);
+    /// From now on it is about the command `leader` and its descendants.
+    pub(crate) fn follow(&mut self, leader: Pid, daemons: Daemons) {
+        self.descendants.follow(leader, daemons != Daemons::Wait);
+        self.daemons = daemons;
         self.phase = KillPhase::No;
+    }
+
+    /// The command has ended with `exit`, which can show that its daemons are really its work.
+    pub(crate) fn note_exit(&mut self, exit: Exit) {
+        if self.daemons != Daemons::Wait && !self.daemons.stay_after(exit) {
+            self.descendants.include_daemons();
+        }
     }
 
     /// The guard process is about to send `signal`, and this process may have to take over. It would
@@ -69,6 +113,12 @@ impl ProcessTree {
             self.descendants.freeze_daemons();
         } else if TERMINATING.contains(&signal) {
             self.descendants.note_work();
+        } else {
+            return;
+        }
+        if self.daemons == Daemons::LeaveUnlessInterrupted {
+            // The two are told apart now, so the command's status need not decide.
+            self.daemons = Daemons::Leave;
         }
     }
 
@@ -125,7 +175,9 @@ impl ProcessTree {
     ///
     /// As [`ProcessTree::signal`].
     pub(crate) fn repeat_signal(&mut self) -> io::Result<()> {
-        let Self { descendants, phase } = self;
+        let Self {
+            descendants, phase, ..
+        } = self;
         match phase {
             KillPhase::No => {
                 descendants.observe();

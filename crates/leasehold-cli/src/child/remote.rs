@@ -241,7 +241,11 @@ mod tests {
     use leasehold::LockRequest;
 
     use super::*;
-    use crate::{child::OnLost, exit::Scheme, output::Format};
+    use crate::{
+        child::{Daemons, OnLost},
+        exit::Scheme,
+        output::Format,
+    };
 
     /// Nothing blocks between the grant and the event, so only a paused process gets there.
     #[tokio::test]
@@ -264,7 +268,7 @@ mod tests {
             grace: Duration::ZERO,
             on_lost: OnLost::Warn,
             max_hold: None,
-            daemons_stay: false,
+            daemons: Daemons::Wait,
             is_detached: false,
             format: Format::Text,
             quiet: true,

@@ -5,6 +5,7 @@ use std::{ffi::OsString, time::Duration};
 use leasehold::{Client, Error, Loss, MultiGuard};
 
 use super::{
+    Daemons,
     command::{Command, CommandEvent, Ready},
     messages::GuardConfig,
     plan::Plan,
@@ -36,7 +37,7 @@ pub(crate) struct Options {
     /// How long the lock may be held.
     pub(crate) max_hold: Option<Duration>,
     /// Whether descendants with a session of their own may outlive the lock.
-    pub(crate) daemons_stay: bool,
+    pub(crate) daemons: Daemons,
     /// The lock is released already, and what the command leaves behind is not waited for.
     pub(crate) is_detached: bool,
     /// How lines on stderr look.
@@ -146,7 +147,7 @@ impl Options {
     fn config(self) -> GuardConfig {
         GuardConfig {
             grace: (self.on_lost == OnLost::Term).then_some(self.grace),
-            daemons_stay: self.daemons_stay,
+            daemons: self.daemons,
             is_detached: self.is_detached,
             format: (!self.quiet).then_some(self.format),
         }

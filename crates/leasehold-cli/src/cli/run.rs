@@ -11,7 +11,13 @@ use clap::{
 };
 
 use super::{GlobalOptionsLast, Schedule, WAITING, Waiting};
-use crate::{caller::Caller, check, child::OnLost, duration, env, exit::Problem};
+use crate::{
+    caller::Caller,
+    check,
+    child::{Daemons, OnLost},
+    duration, env,
+    exit::Problem,
+};
 
 const LIMITS: &str = "Time limits and termination";
 const LOCK_TYPES: &str = "Lock types";
@@ -71,7 +77,10 @@ pub(crate) struct Holding {
     /// Neither wait for nor terminate the command's daemons (processes in their own session), such
     /// as a server that a deploy starts
     #[arg(long, help_heading = LIMITS)]
-    pub(crate) leave_daemons: bool,
+    leave_daemons: bool,
+    /// The command is a crontab's line, which may start daemons, as under cron.
+    #[arg(skip)]
+    pub(crate) is_crontab_line: bool,
     /// The exit status when the lock was not acquired in time [default: 124]; for a job, that of a
     /// skipped call instead [default: 0]
     #[arg(short = 'E', long, value_name = "CODE", help_heading = WAITING)]
@@ -137,6 +146,16 @@ fn without_command(arg: clap::Arg) -> clap::Arg {
 }
 
 impl Holding {
+    pub(crate) const fn daemons(&self) -> Daemons {
+        if self.leave_daemons {
+            Daemons::Leave
+        } else if self.is_crontab_line {
+            Daemons::LeaveUnlessInterrupted
+        } else {
+            Daemons::Wait
+        }
+    }
+
     /// Refuses the options that need a command, and makes `caller` the holder.
     ///
     /// # Errors

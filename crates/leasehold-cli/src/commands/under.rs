@@ -323,7 +323,7 @@ impl LockedCommand<'_> {
             max_hold: self.holding.max_hold,
             format: self.global.log_format,
             quiet: self.global.quiet,
-            daemons_stay: self.holding.leave_daemons,
+            daemons: self.holding.daemons(),
         })
     }
 

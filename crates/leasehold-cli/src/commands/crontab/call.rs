@@ -90,7 +90,7 @@ pub(super) async fn run(
         run.holding.waiting.wait = None;
     }
     let mut signals = Signals::cancellable()?;
-    run.holding.leave_daemons = true;
+    run.holding.is_crontab_line = true;
     run.schedule.now = by_hand;
     run.schedule.logs_busy_skips = !once;
     // Before the lock, so that the occurrence is left to a host that has the directory.

@@ -88,6 +88,11 @@ impl Descendants {
         self.daemons_stay = daemons_stay;
     }
 
+    /// From now on, no daemon may stay.
+    pub(crate) const fn include_daemons(&mut self) {
+        self.daemons_stay = false;
+    }
+
     /// From now on, only the sessions that are orphaned already may stay: those whose leader is
     /// gone, or has become a child of this process.
     pub(crate) fn freeze_daemons(&mut self) {

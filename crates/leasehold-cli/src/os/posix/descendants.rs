@@ -102,6 +102,11 @@ impl Descendants {
         self.session = None;
     }
 
+    /// The same, so the daemons that exist by now are missed.
+    pub(crate) fn include_daemons(&mut self) {
+        self.freeze_daemons();
+    }
+
     /// The same: only a scan that follows other sessions finds their work.
     pub(crate) fn note_work(&mut self) {
         self.freeze_daemons();
