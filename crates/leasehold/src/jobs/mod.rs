@@ -10,6 +10,7 @@
 //! | Is a call skipped by mistake? | `mistakes` |
 //! | Has an operator paused it? | `pausing` stores a `pause`, and `retention` keeps the record through it |
 //! | May a crontab's runner still start it? | `late` |
+//! | Is a crontab's line too new to have run? | `age` |
 //! | What does the caller get? | a `guard`, or the reason for a `skip` |
 //! | What does a run's ending mean? | the core's `run` decides; `state` and `channel` pass that on |
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
@@ -41,6 +42,7 @@ pub(crate) use self::{
     wire::{fnv, is_companion},
 };
 
+mod age;
 #[cfg(feature = "cron")]
 mod attempt;
 mod channel;

@@ -176,7 +176,8 @@ impl Client {
     }
 
     /// Deletes the record of a retired job, which would otherwise be overdue for 366 days.
-    /// Returns whether there was one. The job's lock and its pause are not affected.
+    /// Returns whether there was one, or the age of a crontab's line, which it deletes too. The
+    /// job's lock and its pause are not affected.
     ///
     /// # Errors
     ///
@@ -192,7 +193,7 @@ impl Client {
         let owners = entries.owners();
         let removed = writer.remove(&owners).await;
         removed.map_err(|failure| writer.shared.error(failure))?;
-        Ok(!owners.is_empty())
+        Ok(self.forget_sightings(name).await? || !owners.is_empty())
     }
 
     /// Records a failed call that has no lock, unless `plan` finds that it was not due.
