@@ -6,7 +6,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 pub(crate) use self::{
     crontab::{
-        Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, CrontabRun, Internal,
+        Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, CrontabProbe, CrontabRun,
+        Internal,
     },
     fence::{Database, Fence, Fenced},
     jobs::{Jobs, Overdue, Preview, Schedule},

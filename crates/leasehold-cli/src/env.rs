@@ -17,6 +17,8 @@ pub(crate) const URL: &str = "LEASEHOLD_URL";
 pub(crate) const URL_OPTION: &str = "LEASEHOLD_URL_OPTION";
 /// Read: the prefix of names in the store, where `--prefix` is not given.
 pub(crate) const PREFIX: &str = "LEASEHOLD_PREFIX";
+/// Read from a crontab, and by the library: the schema of a SQL store's tables.
+pub(crate) const SCHEMA: &str = "LEASEHOLD_SCHEMA";
 /// Read: what is added to the store's fencing tokens, after locks have moved from another store.
 pub(crate) const TOKEN_BASE: &str = "LEASEHOLD_TOKEN_BASE";
 /// Set for the command of `run`: the lock's name.

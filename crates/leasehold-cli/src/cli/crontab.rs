@@ -40,7 +40,8 @@ Failures:
 pub(crate) enum CrontabAction {
     /// Print a crontab with a name for each job, a time zone and HOME
     ///
-    /// All else stays as it is. Notes on stderr say what needs a decision.
+    /// A line that ends in a pipe to a compressor, tee or logger gets pipefail. All else stays as it
+    /// is. Notes on stderr say what needs a decision.
     ///
     /// Exit status: 0, 1 if a line must be corrected, 2 error.
     Import(CrontabImport),
@@ -133,10 +134,23 @@ pub(crate) enum CrontabChild {
         /// Each job's arguments, as JSON.
         jobs: Vec<String>,
     },
-    Probe {
-        /// A job's name, which the store must let this user read.
-        name: Option<String>,
-    },
+    Probe(CrontabProbe),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CrontabProbe {
+    /// When the file was changed, in milliseconds since 1970.
+    #[arg(long)]
+    pub(crate) modified: u64,
+    /// Cron mails what it prints.
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// A job's name, which the store must let this user read.
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// The name and then the schedule of each job that keeps a record.
+    #[arg(last = true)]
+    pub(crate) schedules: Vec<String>,
 }
 
 #[derive(Args, Debug)]

@@ -102,7 +102,7 @@ impl Found {
         let mut selected = Vec::new();
         if let Some(crontab) = crontab {
             let lines = crontab.jobs.iter();
-            selected.extend(lines.map(|it| (it.name.as_str(), Some((it, crontab.modified)))));
+            selected.extend(lines.map(|it| (it.name.as_str(), Some(it))));
         } else if args.names.is_empty() {
             let prefix = args.name_prefix.as_deref().unwrap_or_default();
             let listing = client.job_listing(prefix).await?;
@@ -112,7 +112,8 @@ impl Found {
         } else {
             selected.extend(args.names.iter().map(|it| (it.as_str(), None)));
         }
-        let look_up = |(name, line)| async move { (name, Self::one(name, line, client).await) };
+        let look_up =
+            |(name, line)| async move { (name, Self::one(name, line, args.check, client).await) };
         let mut results = in_order(selected.into_iter().map(look_up));
         while let Some((name, result)) = results.next().await {
             match result {
@@ -128,22 +129,23 @@ impl Found {
         Ok(found)
     }
 
-    /// Looks up the job `name`. A crontab's `line` comes with the time of the file's last change.
+    /// Looks up the job `name`. With `remember`, the store keeps the age of a crontab's `line`.
     async fn one(
         name: &str,
-        line: Option<(&CrontabJob, SystemTime)>,
+        line: Option<&CrontabJob>,
+        remember: bool,
         client: &Client,
     ) -> Result<Self, Error> {
         let mut found = Self::default();
-        let keeps_record = line.is_none_or(|it| it.0.keeps_record);
+        let keeps_record = line.is_none_or(|it| it.keeps_record);
         let mut record = None;
         if keeps_record {
             record = client.job(name).await?;
         }
         // A record with a period is from before the line's conversion, and shows no pause.
         if let Some(mut job) = record.take_if(|it| line.is_none() || it.cron.is_some()) {
-            if let Some((line, modified)) = line {
-                expect_new_schedule(&mut job, line, modified, client).await?;
+            if let Some(line) = line {
+                expect_new_schedule(&mut job, line, remember, client).await?;
             }
             found.jobs.push(job);
             return Ok(found);
@@ -156,7 +158,10 @@ impl Found {
             // Such a record counts again if it is newer than any pause, or the line has missed a run.
             let started = record.as_ref().map(|it| it.last_run.started_at);
             let line = line.filter(|_| started.is_none() || started <= until);
-            let state = line.and_then(|(line, modified)| first_run(line, modified, until, now));
+            let state = match line {
+                Some(line) => first_run(line, line.since(client, remember).await?, until, now),
+                None => None,
+            };
             match (state, record) {
                 (Some(state), _) => found.pending.push((name.into(), state)),
                 (None, Some(job)) => found.jobs.push(job),
@@ -210,12 +215,12 @@ impl Found {
     }
 }
 
-/// A record knows only the schedule of its last run. If `line` has had another since its file was
-/// `modified`, the job is due by that too, so that a runner with the old file fails the check.
+/// A record knows only the schedule of its last run. If `line` has another, the job is due by that
+/// too, so that a runner with the old file fails the check.
 async fn expect_new_schedule(
     job: &mut JobRecord,
     line: &CrontabJob,
-    modified: SystemTime,
+    remember: bool,
     client: &Client,
 ) -> Result<(), Error> {
     // It is empty if the record has no room for it.
@@ -224,7 +229,8 @@ async fn expect_new_schedule(
     }
     let paused_until = last_pause(&line.name, client).await?.map(|it| it.until);
     let excused = [Some(job.last_run.started_at), job.last_skip, paused_until];
-    let since = excused.into_iter().flatten().fold(modified, Ord::max);
+    let changed = line.since(client, remember).await?;
+    let since = excused.into_iter().flatten().fold(changed, Ord::max);
     job.due_at = job.due_at.min(line.cron.next_after(since)?.at);
     Ok(())
 }
@@ -238,10 +244,10 @@ async fn last_pause(name: &str, client: &Client) -> Result<Option<JobPause>, Err
 }
 
 /// Why `line` need not have run yet, or `None` if it should have. Its first occurrence is the one
-/// after the file was `modified`, and after any pause that lasted `until` a later time.
+/// after it was `added`, and after any pause that lasted `until` a later time.
 fn first_run(
     line: &CrontabJob,
-    modified: SystemTime,
+    added: SystemTime,
     until: Option<SystemTime>,
     now: SystemTime,
 ) -> Option<String> {
@@ -249,11 +255,11 @@ fn first_run(
         let time = until.map_or(time, |it| it.max(time));
         line.cron.next_after(time).ok()
     };
-    if first_after(modified).is_some_and(|it| it.is_past_deadline(now)) {
+    if first_after(added).is_some_and(|it| it.is_past_deadline(now)) {
         return None;
     }
     // The runner also starts a line that is added within its occurrence's own minute.
-    let started = [modified - Duration::from_secs(60), modified].map(first_after);
+    let started = [added - Duration::from_secs(60), added].map(first_after);
     let due = (started.into_iter().flatten()).find(|it| it.at <= now && !it.is_past_deadline(now));
     Some(match due {
         Some(due) => format!(

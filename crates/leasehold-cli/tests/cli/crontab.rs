@@ -12,7 +12,9 @@ use serde_json::json;
 use super::kit::{Said, Store, bare, finish};
 
 mod advice;
+mod ages;
 mod crashes;
+mod daemons;
 mod edits;
 mod endings;
 mod failures;
@@ -25,6 +27,8 @@ mod mistakes;
 mod namespaces;
 mod overlap;
 mod pauses;
+mod peak;
+mod pipelines;
 mod released;
 mod restarts;
 mod runner;
@@ -39,6 +43,14 @@ fn write(store: &Store, lines: &str) {
     let text = format!("LEASEHOLD_URL={url}\nCRON_TZ=UTC\nHOME={home}\n{lines}");
     fs::write(store.path().join("new"), text).unwrap();
     fs::rename(store.path().join("new"), store.path().join(FILE)).unwrap();
+}
+
+/// Writes `lines` as a file that is so many `hours` old.
+fn deploy(store: &Store, lines: &str, hours: u64) {
+    write(store, lines);
+    let file = File::open(store.path().join(FILE)).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_hours(hours))
+        .unwrap();
 }
 
 /// `leasehold ARGUMENTS app.cron` in the store's directory, without the store in its environment.
@@ -96,16 +108,18 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     let original = "HOME=/\n\n# Nightly\n30 2\t* * *  cd /srv && ./backup.sh | gzip\n\
         @reboot /bin/warm\n0 * * * * flock -n /run/idx.lock ./index\n\
         5 * * * * flock /run/idx.lock ./index --all | grep -v ok";
-    let expected = "CRON_TZ=UTC\nHOME=/\n\n# Nightly\n# leasehold: backup\n\
-        30 2\t* * *  cd /srv && ./backup.sh | gzip\n# @reboot /bin/warm\n\
-        # leasehold: index --also idx-lock\n0 * * * * flock -n /run/idx.lock ./index\n\
+    let expected = "CRON_TZ=UTC\nHOME=/\n\n# Nightly\nSHELL=/bin/bash\n# leasehold: backup\n\
+        30 2\t* * *  set -o pipefail; cd /srv && ./backup.sh | gzip\nSHELL=/bin/sh\n\
+        # @reboot /bin/warm\n# leasehold: index --also idx-lock --skip-if-busy\n\
+        0 * * * * flock -n /run/idx.lock ./index\n\
         # leasehold: index-2 --also idx-lock\n5 * * * * flock /run/idx.lock ./index --all | grep -v ok";
     let said = import(store, original, "");
     assert_eq!((said.code(), &*said.stdout), (0, expected), "{said:?}");
     for note in [
-        ":7: @reboot",
-        ":9: flock",
-        ":11: the command ends in grep",
+        ":7: the job gets pipefail",
+        ":9: @reboot",
+        ":11: flock",
+        ":13: the command ends in grep",
         "log rotation",
         "remove the old lines",
     ] {
@@ -116,7 +130,7 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     let said = ask(store, "crontab check");
     assert_eq!(said.code(), 0, "{said:?}");
     assert!(
-        said.stdout.contains("6     backup   30 2 * * * UTC"),
+        said.stdout.contains("7     backup   30 2 * * * UTC"),
         "{said:?}"
     );
     fs::write(
@@ -127,7 +141,7 @@ fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
     let said = ask(store, "crontab check --json");
     assert_eq!(
         (said.code(), &said.json()["errors"][0]["line"]),
-        (1, &json!(11))
+        (1, &json!(13))
     );
 }
 
@@ -142,6 +156,43 @@ fn import_writes_no_file_that_its_names_make_too_large() {
         "{}",
         said.stderr
     );
+}
+
+#[test]
+fn an_import_onto_its_own_input_is_reported() {
+    let store = &Store::new();
+    for input in [FILE, "< app.cron"] {
+        write(store, "@daily true\n");
+        let line = format!("leasehold crontab import --namespace shop {input} > {FILE}");
+        let said = crate::recipes::shell(store, &line).end();
+        assert!(
+            said.code() == 2 && said.stderr.contains("restore it"),
+            "{said:?}"
+        );
+    }
+    assert_eq!(import(store, "# Nothing is scheduled yet.\n", "").code(), 0);
+}
+
+#[test]
+fn a_file_a_line_and_an_input_can_be_exactly_as_long_as_their_limits() {
+    let store = &Store::new();
+    let padded = |start: &str, bytes: usize| start.to_owned() + &"x".repeat(bytes - start.len());
+    for (excess, ending) in [(0, "\n"), (0, "\r\n"), (1, "\n")] {
+        for (line, output) in [
+            (padded("@daily echo ran; : ", 32 * 1024 + excess), "ran"),
+            (
+                format!("@daily wc -c%{}", "x".repeat(4096 + excess)),
+                "4097",
+            ),
+        ] {
+            write(store, &format!("# leasehold: a\n{line}{ending}"));
+            let said = ask(store, "crontab run --now a");
+            let expected = if excess == 0 { (0, output) } else { (2, "") };
+            assert_eq!((said.code(), said.stdout.trim()), expected, "{said:?}");
+        }
+        fs::write(store.path().join(FILE), padded("#", 256 * 1024 + excess)).unwrap();
+        assert_eq!(ask(store, "crontab check").code() == 0, excess == 0);
+    }
 }
 
 #[test]
@@ -261,8 +312,8 @@ fn the_check_of_jobs_covers_exactly_the_file_and_gives_a_new_job_until_its_deadl
         assert_eq!(check(nothing, 20), json!([1, 0, [], []]));
     }
     assert_eq!(check(kept, 20), json!([0, 1, [], []]));
-    assert_eq!(check(&new("1h"), 20), json!([0, 1, ["new"], []]));
     assert_eq!(check(&new("5m"), 8), json!([0, 1, ["new"], []]));
+    assert_eq!(check(&new("1h"), 20), json!([0, 1, ["new"], []]));
     assert_eq!(check(&new("5m"), 20), json!([1, 1, [], ["new"]]));
     assert_eq!(
         check(&format!("{kept}@daily unnamed"), 0),

@@ -2,7 +2,8 @@
 //! expects. No finding quotes a command, which may contain a password.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    borrow::Cow,
+    collections::BTreeSet,
     env::split_paths,
     ffi::OsStr,
     os::unix::ffi::OsStrExt,
@@ -13,8 +14,8 @@ use std::{
 use nix::unistd::User;
 
 use super::{
-    file::{Crontab, Finding, Job},
-    home, invisible, mistakes, shell, syntax,
+    file::{Crontab, Finding, Job, Options},
+    home, invisible, mistakes, pipelines, shell, syntax,
 };
 use crate::{
     env,
@@ -27,11 +28,17 @@ pub(super) const OVERLAP_HINT: &str = "keep the application's own locks, such as
 
 const PERCENT_HINT: &str = "write \\% for a literal %";
 
+const PIPELINE_HINT: &str = "put `set -o pipefail;` before the pipeline, set SHELL=/bin/bash, and \
+    replace any sh -c with bash -c; such a failure then also skips a step behind &&";
+
+const DATE_HINT: &str = "replace the test with a schedule that ends in `* * mon#1` for the first \
+    Monday, or in `L * *` for the last day of the month, or write `if TEST; then COMMAND; fi`";
+
 /// The `LEASEHOLD_*` variables that a crontab can set.
 const SETTINGS: [&str; 6] = [
     env::URL,
     env::PREFIX,
-    "LEASEHOLD_SCHEMA",
+    env::SCHEMA,
     env::TOKEN_BASE,
     env::USER,
     env::ON_FAILURE,
@@ -39,9 +46,6 @@ const SETTINGS: [&str; 6] = [
 
 /// A shell is asked only in these folders, so that a file cannot make `check` run its own program.
 const SHELL_FOLDERS: [&str; 4] = ["/bin", "/usr/bin", "/usr/local/bin", "/opt/homebrew/bin"];
-
-/// The lock files that are used more than once, each with its jobs.
-type SharedFiles<'a> = BTreeMap<&'a str, Vec<&'a Job>>;
 
 #[derive(Default)]
 pub(super) struct Advice {
@@ -60,11 +64,12 @@ impl Advice {
         advice.errors.extend(mistakes::find(crontab));
         advice.variables(crontab);
         advice.notes.extend(Self::invisible_characters(crontab));
-        advice.lock_files(&crontab.jobs);
+        advice.lock_files(crontab);
         advice.programs(crontab, source);
         for job in &crontab.jobs {
             advice.syntax(crontab, job);
             advice.meaning(job);
+            advice.status(crontab, job);
         }
         advice.notes.sort_by_key(|it| it.line);
         advice
@@ -135,7 +140,9 @@ impl Advice {
     }
 
     /// Lines that share a lock file would overlap on different hosts.
-    fn lock_files(&mut self, jobs: &[Job]) {
+    fn lock_files(&mut self, crontab: &Crontab) {
+        let jobs = &crontab.jobs;
+        let guess = |finding| crontab.guess("lock-file", finding);
         let commands = Vec::from_iter(jobs.iter().map(|it| String::from_utf8_lossy(&it.command)));
         let lines = || jobs.iter().zip(commands.iter().map(|it| &**it));
         let wrapped = Vec::from_iter(commands.iter().map(|it| shell::wrapped_commands(it)));
@@ -144,19 +151,19 @@ impl Advice {
         let shared = shell::shared_lock_files(nested, shell::lock_file);
         for (file, users) in shell::shared_lock_files(lines(), shell::lock_file) {
             let lock = lock_for(file, shared.get(file).unwrap_or(&users), jobs);
-            self.errors
-                .extend(unshared(&users, &users[..1], &lock, "uses"));
+            let errors = unshared(&users, &users[..1], &lock, "uses");
+            self.errors.extend(errors.into_iter().filter_map(guess));
         }
         for (file, users) in shell::shared_lock_files(lines(), shell::apparent_lock_file) {
             let lock = lock_for(file, &users, jobs);
-            self.notes
-                .extend(unshared(&users, &users, &lock, "seems to use"));
+            let notes = unshared(&users, &users, &lock, "seems to use");
+            self.notes.extend(notes.into_iter().filter_map(guess));
         }
         // An inner lock file is only a note, because `import` adds no `--also` for it.
         let notes = shared
             .iter()
             .flat_map(|(file, users)| unshared(users, users, &lock_for(file, users, jobs), "uses"));
-        for note in notes {
+        for note in notes.filter_map(guess) {
             let is_same =
                 |it: &Finding| it.line == note.line && it.problem.hint == note.problem.hint;
             if !self.errors.iter().chain(&self.notes).any(is_same) {
@@ -179,27 +186,23 @@ impl Advice {
                 hint,
             );
         }
-        for (job, wrapped) in jobs.iter().zip(&wrapped) {
-            self.overruns(job, wrapped, &shared);
-        }
+        self.overruns(jobs, &commands);
     }
 
     /// The job's own lock is taken first, so a wrapper such as `flock -n` no longer sees an overrun.
-    fn overruns(&mut self, job: &Job, wrapped: &[String], shared: &SharedFiles<'_>) {
-        // The option would also skip the job behind another line, for which it has always waited.
-        let waits_for_others = wrapped.iter().any(|it| {
-            !shell::skips_if_busy(it)
-                && shell::lock_file(it).is_some_and(|it| shared.contains_key(it))
-        });
-        if waits_for_others || job.run.schedule.skip_if_busy || job.run.schedule.allow_overlap {
-            return;
-        }
-        let skipping = wrapped.iter().find(|it| shell::skips_if_busy(it));
-        if let Some(wrapper) = skipping.and_then(|it| shell::lock_wrapper(it)) {
-            let message = format!(
-                "{wrapper} skips a run while its lock is busy, but a job waits, and fails at its deadline"
-            );
-            self.note(job, message, "add --skip-if-busy after the job's name");
+    fn overruns(&mut self, jobs: &[Job], commands: &[Cow<'_, str>]) {
+        let wrappers = shell::skipping_wrappers(commands.iter().map(|it| &**it));
+        for (job, wrapper) in jobs.iter().zip(wrappers) {
+            let schedule = &job.run.schedule;
+            if let Some(wrapper) = wrapper
+                && !schedule.skip_if_busy
+                && !schedule.allow_overlap
+            {
+                let message = format!(
+                    "{wrapper} skips a run while its lock is busy, but a job waits, and fails at its deadline"
+                );
+                self.note(job, message, "add --skip-if-busy after the job's name");
+            }
         }
     }
 
@@ -212,7 +215,8 @@ impl Advice {
             || source == Path::new("/etc/crontab");
         let mut seen = BTreeSet::new();
         for job in &crontab.jobs {
-            let (first, rest) = syntax::split_word(&job.command);
+            let command = job.command.strip_prefix(pipelines::PIPEFAIL.as_bytes());
+            let (first, rest) = syntax::split_word(command.unwrap_or(&job.command));
             let is_plain = |it: &u8| it.is_ascii_alphanumeric() || b"_-".contains(it);
             let [name, second] = [first, syntax::split_word(rest).0].map(String::from_utf8_lossy);
             if !first.iter().all(is_plain) || rest.is_empty() || shell::is_builtin(&name) {
@@ -278,17 +282,41 @@ impl Advice {
         if let Some(framework) = shell::dispatcher(command)
             && !overlaps
             && shell::lock_wrapper(command).is_none()
+            && can_overlap(job)
         {
             let message =
                 format!("one long task of {framework} makes it lose the tasks of the next minutes");
             self.note(job, message, format!("add --allow-overlap; {OVERLAP_HINT}"));
         }
+    }
+
+    /// An exit status that does not say whether the work was done.
+    fn status(&mut self, crontab: &Crontab, job: &Job) {
+        let command = String::from_utf8_lossy(&job.command);
+        let command = shell::without_comment(&command);
+        let mut guess = |name, message, hint| {
+            let finding = Finding::new(job.line, message, hint);
+            self.notes.extend(crontab.guess(name, finding));
+        };
+        if shell::tests_date(command) {
+            let message = "the command tests the date, so the job fails on the days without work";
+            guess("date", message, DATE_HINT);
+        }
         if shell::ends_in_filter(command) {
             let message = "the command ends in grep, so the job fails whenever that prints nothing";
             let hint = "remove the filter, because || true would hide the command's failures too";
-            self.note(job, message, hint);
+            guess(pipelines::GUESS, message, hint);
+        } else if pipelines::hides_failure(command) {
+            let message = "a pipeline succeeds even if a command before its last one fails";
+            guess(pipelines::GUESS, message, PIPELINE_HINT);
         }
     }
+}
+
+/// Whether the options of `job` go together with `--allow-overlap`.
+fn can_overlap(job: &Job) -> bool {
+    let arguments = [&job.arguments[..], &["--allow-overlap".into()]].concat();
+    Options::new().parse(&arguments).is_ok()
 }
 
 /// The `users` of a lock file that share no `--also` with an earlier line among `others`.

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{
     advice::Advice,
     file::{self, Crontab, Finding, Job},
+    peak::Peak,
     settings::{BUCKET_TTL, Settings},
     ttl,
 };
@@ -25,21 +26,19 @@ pub(super) fn run(path: &Path, global: &Global, reporter: &Reporter) -> Result<E
     let source = path.to_string_lossy();
     let mut advice = Advice::about(&crontab, path);
     check_graces(&crontab, &settings, &mut advice);
+    let now = time::now();
+    let peak = settings
+        .is_sql()
+        .then(|| Peak::of(&crontab.jobs, now))
+        .flatten();
+    (advice.notes).extend(peak.as_ref().and_then(|it| it.advice(&crontab)));
+    let peak = peak.map(|it| it.describe());
     crontab.errors.extend(advice.errors);
     crontab.errors.sort_by_key(|it| it.line);
     crontab.report_errors(&source, reporter);
     (advice.warnings.iter()).for_each(|it| it.report(Level::Warning, &source, reporter));
     (advice.notes.iter()).for_each(|it| it.report(Level::Note, &source, reporter));
-    if settings.require_store().is_err() {
-        let message = "the file names no store, so the runner needs LEASEHOLD_URL or --url";
-        reporter.say(Level::Note, message);
-    }
-    if settings.require_password().is_err() {
-        let message = "the store's URL has a user but no password, so the runner needs \
-                       --password-file or --password-command";
-        reporter.say(Level::Note, message);
-    }
-    let now = time::now();
+    note_missing_settings(&settings, reporter);
     let next = |job: &Job| job.cron.next_after(now).ok().map(|it| it.at);
     let outage = |job: &Job| {
         let ttl = ttl::of(job, &crontab, settings.default_ttl(), now);
@@ -80,12 +79,27 @@ pub(super) fn run(path: &Path, global: &Global, reporter: &Reporter) -> Result<E
         let rows = Vec::from_iter(crontab.jobs.iter().map(row));
         let head = ["LINE", "NAME", "SCHEDULE", "NEXT RUN", "SURVIVES OUTAGE"];
         output::data(&table("", head, &rows))?;
+        if let Some(peak) = peak {
+            output::data(&format!("\n{peak}\n"))?;
+        }
     }
     Ok(if crontab.errors.is_empty() {
         Exit::YES
     } else {
         Exit::NO
     })
+}
+
+fn note_missing_settings(settings: &Settings, reporter: &Reporter) {
+    if settings.require_store().is_err() {
+        let message = "the file names no store, so the runner needs LEASEHOLD_URL or --url";
+        reporter.say(Level::Note, message);
+    }
+    if settings.require_password().is_err() {
+        let message = "the store's URL has a user but no password, so the runner needs \
+                       --password-file or --password-command";
+        reporter.say(Level::Note, message);
+    }
 }
 
 /// If the store is unknown, a grace that fits only a bucket's default TTL is a warning.

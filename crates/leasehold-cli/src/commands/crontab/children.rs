@@ -7,6 +7,7 @@ use std::{
     path::Path,
     process::{ChildStdout, Command, Stdio},
     sync::Arc,
+    time::SystemTime,
 };
 
 use nix::{
@@ -24,6 +25,7 @@ use super::{
     hook::{self, Hook},
     late,
     notice::{Listener, Notice},
+    probe,
     queue::Call,
     relay::{self, End, Relay, Style},
     settings::Settings,
@@ -185,16 +187,16 @@ impl<'a> Children<'a> {
         self.mode == Mode::Foreground && call.is_late && !self.ended.iter().any(is_same)
     }
 
-    /// Tries the store beside the calls. Under cron, that would cost a connection every minute.
-    pub(super) fn probe(&mut self, loaded: &Arc<Loaded>) {
-        if self.mode != Mode::Foreground {
-            return;
-        }
-        let name = loaded.crontab.jobs.first().map(|it| &it.run.name);
-        let command = loaded
-            .settings
-            .child("probe", self.global, self.global.log_format);
-        match command.and_then(|mut it| it.args(name).stdin(Stdio::null()).spawn()) {
+    /// Tries the store beside the calls, for a file that was `modified` then.
+    pub(super) fn probe(&mut self, loaded: &Arc<Loaded>, modified: SystemTime) {
+        let spawn = || {
+            let mut command =
+                (loaded.settings).child("probe", self.global, self.global.log_format)?;
+            command.args((self.mode == Mode::Once).then_some("--once"));
+            probe::prepare(&mut command, &loaded.crontab, modified);
+            command.stdin(Stdio::null()).spawn()
+        };
+        match spawn() {
             Ok(child) => self.add(pid_of(&child), Child::Probe, loaded),
             Err(error) => self
                 .reporter

@@ -1,7 +1,7 @@
 //! A crontab's jobs, variables and errors. An invalid line stops no other job.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::{OsStr, OsString},
     fs::File,
     io::{self, Read},
@@ -17,7 +17,7 @@ use serde_json::{Map, json};
 
 use super::{
     invisible,
-    syntax::{self, Entry, HiddenVariable, Kind},
+    syntax::{self, ACCEPT, Entry, HiddenVariable, Kind},
 };
 use crate::{
     cli::Run,
@@ -34,7 +34,7 @@ const MAX_LINE: usize = 32 * 1024;
 const MAX_INPUT: usize = 4096;
 
 pub(super) const TIMEZONE: &str = "CRON_TZ";
-const DEFAULT_SHELL: &str = "/bin/sh";
+pub(super) const DEFAULT_SHELL: &str = "/bin/sh";
 /// Variables that begin with it configure the runner.
 const SETTING: &[u8] = b"LEASEHOLD_";
 
@@ -53,6 +53,8 @@ pub(super) struct Crontab {
     pub(super) errors: Vec<Finding>,
     /// The lines that are ignored, and have an invisible character.
     pub(super) notes: Vec<Finding>,
+    /// The guesses that comments accept, each with the number of its job or variable.
+    accepted: BTreeSet<(usize, Vec<u8>)>,
 }
 
 pub(super) struct Variable {
@@ -97,7 +99,7 @@ impl Finding {
     }
 }
 
-/// The content of `path`, or of stdin for `-`, and when it was changed.
+/// The content of `path` and when it was changed, or for `-` that of stdin and 1970.
 pub(super) fn read(path: &Path) -> Result<(Vec<u8>, SystemTime), Problem> {
     let shown = escape(&path.to_string_lossy());
     let mut text = Vec::new();
@@ -141,8 +143,10 @@ impl Crontab {
         let (mut crontab, mut options) = (Self::default(), Options::new());
         let (mut zone, mut names) = (None::<String>, BTreeMap::new());
         for line in syntax::lines(text) {
+            let accepted = line.accepted.iter().map(|it| (line.number, it.to_vec()));
+            crontab.accepted.extend(accepted);
             let kind = match line.kind {
-                Kind::Job(_) | Kind::Variable(..) if line.raw.len() > MAX_LINE => {
+                Kind::Job(_) | Kind::Variable(..) if syntax::content(line.raw).len() > MAX_LINE => {
                     let problem = Problem::usage("the line is longer than 32 KiB");
                     Kind::Invalid(problem.hint("move its content into a script"))
                 }
@@ -206,6 +210,16 @@ impl Crontab {
         }
         crontab.refuse_locks_named_like_jobs(&names);
         Ok(crontab)
+    }
+
+    /// A `finding` that may be wrong, unless a comment has accepted the guess of this `name`.
+    pub(super) fn guess(&self, name: &str, mut finding: Finding) -> Option<Finding> {
+        if self.accepted.contains(&(finding.line, name.into())) {
+            return None;
+        }
+        let hint = finding.problem.hint.get_or_insert_default();
+        *hint += &format!("; if the line is right, put `# {ACCEPT}{name}` above it");
+        Some(finding)
     }
 
     /// The variables that are set above `job`. A later one replaces an earlier one.
@@ -355,7 +369,8 @@ impl Options {
         let (command, input) = syntax::split_input(entry.command);
         let percents = |text: &[u8]| text.iter().filter(|&&it| it == b'%').count();
         let is_cut = percents(&command) < percents(entry.command);
-        if input.len() > MAX_INPUT {
+        // The last newline may be cron's addition.
+        if input.strip_suffix(b"\n").unwrap_or(&input).len() > MAX_INPUT {
             let hint = "read it from a file, or write \\% for a literal %";
             return refuse("the input after % is longer than 4 KiB", hint);
         }

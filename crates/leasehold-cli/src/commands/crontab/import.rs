@@ -1,4 +1,5 @@
-//! `leasehold crontab import`: adds names, the time zone and `HOME`, and keeps all other bytes.
+//! `leasehold crontab import`: adds names, the time zone, `HOME` and pipefail, and keeps all other
+//! bytes.
 
 use std::{
     collections::BTreeSet,
@@ -11,9 +12,10 @@ use leasehold::Cron;
 
 use super::{
     advice::{self, Advice},
-    file::{self, Crontab, Finding, TIMEZONE},
+    file::{self, Crontab, DEFAULT_SHELL, Finding, TIMEZONE},
     home,
     names::Names,
+    pipelines::{self, PIPEFAIL},
     shell,
     syntax::{self, ANNOTATION, BOM, Entry, Kind, Line, entries},
 };
@@ -37,6 +39,11 @@ pub(super) fn run(args: &CrontabImport, reporter: &Reporter) -> Result<Exit, Pro
         return Err(Problem::usage("no crontab is given").hint(hint));
     }
     let (text, _) = file::read(&args.file)?;
+    if text.is_empty() {
+        let hint = "if you redirected the output to the same file, the shell has emptied it: \
+                    restore it, and import it into another file";
+        return Err(Problem::usage("the crontab is empty").hint(hint));
+    }
     let (converted, mut notes) = convert(&text, args)?;
     if converted.len() > file::MAX_SIZE {
         let message = "with its names, the crontab would be larger than 256 KiB";
@@ -72,6 +79,8 @@ pub(super) fn convert(
     let mut output = Output {
         text: Vec::from(if text.starts_with(BOM) { BOM } else { &[] }),
         has_crlf: lines.first().is_some_and(|it| it.raw.ends_with(b"\r\n")),
+        shell: DEFAULT_SHELL.into(),
+        skipping: skipping_lines(&lines),
         ..Output::default()
     };
     if lacks_timezone(&lines) {
@@ -104,6 +113,9 @@ pub(super) fn convert(
     let namespace = args.namespace.as_deref().filter(|it| !it.is_empty());
     let mut names = Names::new(&lines, user.is_some(), namespace);
     for line in &lines {
+        if let Some(shell) = value(line, env::SHELL) {
+            output.shell = String::from_utf8_lossy(shell).into();
+        }
         match &line.kind {
             Kind::Job(entry) => output.job(line, entry, user.as_deref(), &mut names),
             _ => output.copy(&[line.raw]),
@@ -126,6 +138,10 @@ struct Output {
     lines: usize,
     has_crlf: bool,
     has_new_names: bool,
+    /// The `SHELL` of the next line.
+    shell: String,
+    /// The numbers of the lines that a wrapper such as `flock -n` skips while its lock is busy.
+    skipping: BTreeSet<usize>,
     notes: Vec<Finding>,
 }
 
@@ -149,42 +165,69 @@ impl Output {
             return self.copy(&[b"# ", line.raw]);
         }
         let command = if user.is_some() { rest } else { entry.command };
-        if entry.annotation.is_none() {
-            let (name, text) = (names.claim_for(entry), syntax::shell_text(command));
-            let lock = names.locks.get(&line.number);
-            let wrapper = shell::lock_wrapper(&text);
-            let dispatcher = shell::dispatcher(&text).filter(|_| wrapper.is_none());
-            let options = match (lock, dispatcher) {
-                (Some(lock), _) => format!(" --also {lock}"),
-                (None, Some(_)) => " --allow-overlap".into(),
-                (None, None) => String::new(),
-            };
-            self.add(&format!("# {ANNOTATION} {name}{options}"));
-            self.has_new_names = true;
-            if let Some((lock, wrapper)) = lock.zip(wrapper) {
-                let hint = format!("the lines that share its file now share the lock {lock}");
-                self.note(format!("{wrapper} excludes only on its own host"), &hint);
-            } else if let Some(framework) = dispatcher {
-                let message = format!(
-                    "{framework}'s scheduler must start every minute, so it gets --allow-overlap"
-                );
-                self.note(message, advice::OVERLAP_HINT);
-            }
+        let end = line.raw.iter().rposition(|it| !b"\r\n".contains(it));
+        let (content, ending) = line.raw.split_at(end.map_or(0, |it| it + 1));
+        let schedule = &content[..content.len() - entry.command.len()];
+        // A line with a name may be in use, and must run as it does now.
+        if entry.annotation.is_some() {
+            return self.copy(&[schedule, command, ending]);
         }
-        let ending = line
-            .raw
-            .iter()
-            .rev()
-            .take_while(|it| b"\r\n".contains(it))
-            .count();
-        let start = line.raw.len() - ending - entry.command.len();
-        let dropped = entry.command.len() - command.len();
-        self.copy(&[&line.raw[..start], &line.raw[start + dropped..]]);
+        let (text, shell) = (syntax::shell_text(command), self.shell.clone());
+        let is_accepted = line.accepted.contains(&pipelines::GUESS.as_bytes());
+        let needed = pipelines::shell_for_pipefail(&text, &shell).filter(|_| !is_accepted);
+        let other_shell = needed.filter(|it| *it != shell);
+        if let Some(other) = other_shell {
+            self.add(&format!("{}={other}", env::SHELL));
+        }
+        self.annotate(line.number, &names.claim_for(entry), &text, names);
+        let mut prefix = "";
+        if let Some(needed) = needed {
+            let message =
+                "the job gets pipefail, so that it fails if any command of its pipeline does";
+            self.note(message, &format!("every host needs {needed}"));
+            prefix = PIPEFAIL;
+        }
+        self.copy(&[schedule, prefix.as_bytes(), command, ending]);
+        if other_shell.is_some() {
+            if !ending.ends_with(b"\n") {
+                self.text.extend(self.newline().as_bytes());
+            }
+            self.add(&format!("{}={shell}", env::SHELL));
+        }
+    }
+
+    /// Adds the comment with the `name` of the job that has this line `number` and `command`.
+    fn annotate(&mut self, number: usize, name: &str, command: &str, names: &Names<'_>) {
+        let lock = names.locks.get(&number);
+        let wrapper = shell::lock_wrapper(command);
+        let dispatcher = shell::dispatcher(command).filter(|_| wrapper.is_none());
+        let mut options = match (lock, dispatcher) {
+            (Some(lock), _) => format!(" --also {lock}"),
+            (None, Some(_)) => " --allow-overlap".into(),
+            (None, None) => String::new(),
+        };
+        if self.skipping.contains(&number) {
+            options += " --skip-if-busy";
+        }
+        self.add(&format!("# {ANNOTATION} {name}{options}"));
+        self.has_new_names = true;
+        if let Some((lock, wrapper)) = lock.zip(wrapper) {
+            let hint = format!("the lines that share its file now share the lock {lock}");
+            self.note(format!("{wrapper} excludes only on its own host"), &hint);
+        } else if let Some(framework) = dispatcher {
+            let message = format!(
+                "{framework}'s scheduler must start every minute, so it gets --allow-overlap"
+            );
+            self.note(message, advice::OVERLAP_HINT);
+        }
+    }
+
+    const fn newline(&self) -> &'static str {
+        if self.has_crlf { "\r\n" } else { "\n" }
     }
 
     fn add(&mut self, line: &str) {
-        let ending = if self.has_crlf { "\r\n" } else { "\n" };
-        self.copy(&[line.as_bytes(), ending.as_bytes()]);
+        self.copy(&[line.as_bytes(), self.newline().as_bytes()]);
     }
 
     fn copy(&mut self, parts: &[&[u8]]) {
@@ -196,6 +239,13 @@ impl Output {
     fn note(&mut self, message: impl Into<String>, hint: &str) {
         self.notes.push(Finding::new(self.lines + 1, message, hint));
     }
+}
+
+fn skipping_lines(lines: &[Line<'_>]) -> BTreeSet<usize> {
+    let commands = Vec::from_iter(entries(lines).map(|it| syntax::shell_text(it.1.command)));
+    let wrappers = shell::skipping_wrappers(commands.iter().map(String::as_str));
+    let skipping = entries(lines).zip(wrappers).filter(|it| it.1.is_some());
+    skipping.map(|((number, _), _)| number).collect()
 }
 
 fn value<'a>(line: &Line<'a>, variable: &str) -> Option<&'a [u8]> {

@@ -30,6 +30,8 @@ mod mistakes;
 mod monitor;
 mod names;
 mod notice;
+mod peak;
+mod pipelines;
 mod probe;
 mod queue;
 mod relay;
@@ -61,6 +63,6 @@ pub(super) async fn run_child(
     match args {
         CrontabChild::Call(args) => call::run(*args, global, reporter).await,
         CrontabChild::Late { jobs } => late::run(&jobs, global, reporter).await,
-        CrontabChild::Probe { name } => probe::run(name.as_deref(), global, reporter).await,
+        CrontabChild::Probe(args) => probe::run(&args, global, reporter).await,
     }
 }

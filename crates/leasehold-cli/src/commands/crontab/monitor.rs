@@ -2,7 +2,7 @@
 
 use std::{os::unix::process::CommandExt, path::Path, time::SystemTime};
 
-use leasehold::Cron;
+use leasehold::{Client, Cron, Error};
 
 use super::{
     file::{self, Crontab, Finding},
@@ -19,8 +19,6 @@ use crate::{
 pub(crate) struct CrontabJobs {
     /// The valid lines, in the file's order.
     pub(crate) jobs: Vec<CrontabJob>,
-    /// When the file was last changed. A job need not have run before then.
-    pub(crate) modified: SystemTime,
     /// Some lines are invalid, and so never run.
     pub(crate) has_errors: bool,
     mistakes: Vec<Finding>,
@@ -32,6 +30,18 @@ pub(crate) struct CrontabJob {
     pub(crate) cron: Cron,
     pub(crate) keeps_record: bool,
     pub(crate) allows_overlap: bool,
+    /// When its file was last changed.
+    modified: SystemTime,
+}
+
+impl CrontabJob {
+    /// Since when a file has had this job with its schedule, which need not have run before then.
+    /// With `remember`, the store keeps that time, so that a copy of the file does not change it.
+    pub(crate) async fn since(&self, client: &Client, remember: bool) -> Result<SystemTime, Error> {
+        let schedule = self.cron.to_string();
+        let since = client.job_scheduled_since(&self.name, &schedule, self.modified, remember);
+        since.await
+    }
 }
 
 impl CrontabJobs {
@@ -59,10 +69,10 @@ impl CrontabJobs {
             allows_overlap: job.run.schedule.allow_overlap,
             name: job.run.name,
             cron: job.cron,
+            modified,
         });
         Ok(Self {
             jobs: jobs.collect(),
-            modified,
             has_errors: !crontab.errors.is_empty(),
             mistakes,
             source: source.into(),

@@ -18,7 +18,7 @@ use super::{
     call::{MINUTE, minute_of},
     children::{Children, Loaded, Mode},
     file::{self, Crontab, Job},
-    home,
+    home, mistakes,
     queue::{Call, Queue},
     settings::Settings,
     ttl,
@@ -127,14 +127,16 @@ impl<'a> Runner<'a> {
         };
         if mode == Mode::Foreground {
             runner.report_load();
-            runner.children.probe(&runner.loaded);
         } else if mode == Mode::ByHand
             || reporter.is_watched()
             || should_report_errors(modified, time::now())
         {
-            let crontab = &runner.loaded.crontab;
-            crontab.report_errors(&path.to_string_lossy(), reporter);
-            runner.has_reported_errors = !crontab.errors.is_empty();
+            runner.report_lines();
+            runner.has_reported_errors = !runner.loaded.crontab.errors.is_empty();
+        }
+        // Under cron, a probe in every minute would cost a connection each time.
+        if mode == Mode::Foreground || mode == Mode::Once && is_new(modified, time::now()) {
+            runner.children.probe(&runner.loaded, modified);
         }
         Ok(runner)
     }
@@ -184,22 +186,24 @@ impl<'a> Runner<'a> {
         if self.mode == Mode::Once && file::require_regular(self.path).is_err() {
             return;
         }
-        let read = file::read(self.path).map(|it| it.0);
-        let seen = read.clone().map_err(|it| it.message);
+        let read = file::read(self.path);
+        let seen = read.clone().map(|it| it.0).map_err(|it| it.message);
         if seen == self.seen {
             return;
         }
         self.seen = seen;
         let is_logged = self.mode == Mode::Foreground;
-        match read.and_then(|it| load(&it, self.global)) {
-            Ok(loaded) => {
+        match read.and_then(|(text, modified)| Ok((load(&text, self.global)?, modified))) {
+            Ok((loaded, modified)) => {
                 if !loaded.settings.has_store_of(&self.loaded.settings) {
                     self.cancel_queued();
-                    self.children.probe(&loaded);
                 }
                 self.loaded = loaded;
                 self.children.cancel_outdated(&self.loaded);
-                is_logged.then(|| self.report_load());
+                if is_logged {
+                    self.report_load();
+                    self.children.probe(&self.loaded, modified);
+                }
             }
             Err(mut problem) => {
                 problem.message += "; the previous jobs stay in use";
@@ -208,9 +212,17 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn report_load(&self) {
+    fn report_lines(&self) {
         let (source, crontab) = (self.path.to_string_lossy(), &self.loaded.crontab);
         crontab.report_errors(&source, self.reporter);
+        for mistake in mistakes::in_store_settings(crontab) {
+            mistake.report(Level::Warning, &source, self.reporter);
+        }
+    }
+
+    fn report_load(&self) {
+        self.report_lines();
+        let (source, crontab) = (self.path.to_string_lossy(), &self.loaded.crontab);
         for error in ttl::grace_errors(crontab, self.loaded.settings.default_ttl(), time::now()) {
             error.report(Level::Error, &source, self.reporter);
         }
@@ -314,9 +326,12 @@ fn load(text: &[u8], global: &Global) -> Result<Arc<Loaded>, Problem> {
 
 /// Cron mails what `--once` prints: in the first call after a change, and then every hour.
 pub(super) fn should_report_errors(modified: SystemTime, now: SystemTime) -> bool {
+    is_new(modified, now) || minute_of(now).0.is_multiple_of(60)
+}
+
+/// Whether cron's last call may have had another file.
+fn is_new(modified: SystemTime, now: SystemTime) -> bool {
     // A little more than a minute, because cron's calls are not exactly one apart.
-    let is_new = now
-        .duration_since(modified)
-        .is_ok_and(|it| it < MINUTE + POLL);
-    is_new || minute_of(now).0.is_multiple_of(60)
+    now.duration_since(modified)
+        .is_ok_and(|it| it < MINUTE + POLL)
 }

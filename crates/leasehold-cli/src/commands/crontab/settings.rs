@@ -146,10 +146,17 @@ impl Settings {
 
     /// The TTL that the store gives a lock by default.
     pub(super) fn default_ttl(&self) -> Duration {
-        match &*store_of(&self.get(env::URL).unwrap_or_default()) {
+        match &*self.store() {
             "s3" | "gs" | "az" => BUCKET_TTL,
             _ => Ttl::DEFAULT.get(),
         }
+    }
+
+    pub(super) fn is_sql(&self) -> bool {
+        matches!(
+            &*self.store(),
+            "postgres" | "postgresql" | "mysql" | "mariadb"
+        )
     }
 
     /// Whether this process has them in its own environment.
@@ -200,6 +207,10 @@ impl Settings {
         // Ctrl-C must reach only the runner.
         command.process_group(0);
         Ok(command)
+    }
+
+    fn store(&self) -> String {
+        store_of(&self.get(env::URL).unwrap_or_default())
     }
 
     fn get(&self, name: &str) -> Option<String> {

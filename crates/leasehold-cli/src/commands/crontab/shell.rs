@@ -99,8 +99,26 @@ pub(super) fn wrapped_commands(command: &str) -> Vec<String> {
         .collect()
 }
 
+/// For each of a crontab's `commands`, the wrapper that skips it while its lock is busy.
+pub(super) fn skipping_wrappers<'a>(
+    commands: impl Iterator<Item = &'a str>,
+) -> Vec<Option<String>> {
+    let wrapped = Vec::from_iter(commands.map(wrapped_commands));
+    let shared = shared_lock_files(wrapped.iter().flatten().map(|it| ((), &**it)), lock_file);
+    let wrapper = |parts: &Vec<String>| {
+        let (skipping, waiting): (Vec<_>, Vec<_>) = parts.iter().partition(|it| skips_if_busy(it));
+        // `--skip-if-busy` would also skip it behind another line, for which it has always waited.
+        let mut files = waiting.into_iter().filter_map(|it| lock_file(it));
+        if files.any(|it| shared.contains_key(it)) {
+            return None;
+        }
+        lock_wrapper(skipping.first()?).map(String::from)
+    };
+    wrapped.iter().map(wrapper).collect()
+}
+
 /// Whether the wrapper that begins `command` gives up on a busy lock without waiting.
-pub(super) fn skips_if_busy(command: &str) -> bool {
+fn skips_if_busy(command: &str) -> bool {
     let wrapper = lock_wrapper(command);
     let is_option = |it: &&str| match wrapper {
         // Its file is the value of an option.
@@ -186,14 +204,8 @@ pub(super) fn expects_input(command: &str) -> bool {
 
 /// Whether the status of `command` is that of a `grep` which filters its output.
 pub(super) fn ends_in_filter(command: &str) -> bool {
-    let command = without_quoted(command)
-        .replace(">&", ">")
-        .replace("&>", ">");
-    let command = command.replace("||", ";").replace("|&", "|");
-    let last = command
-        .trim_end_matches([' ', ';'])
-        .rsplit([';', '&'])
-        .next();
+    let command = outline(command);
+    let last = command.rsplit(';').next();
     let Some((_, filter)) = last.and_then(|it| it.rsplit_once('|')) else {
         return false;
     };
@@ -207,7 +219,7 @@ pub(super) fn ends_in_filter(command: &str) -> bool {
 /// Whether `command` does its work only on a host with a certain name.
 pub(super) fn tests_hostname(command: &str) -> bool {
     command.replace("||", ";").split([';', '&']).any(|part| {
-        let words = || part.split(|it: char| it.is_whitespace() || "\"'`$(){}|".contains(it));
+        let words = || words_of_test(part);
         let is_name = |it: &str| matches!(basename(it), "hostname" | "HOSTNAME");
         let is_test = |it: &str| matches!(it, "[" | "[[" | "test");
         let is_operator = |it: &str| matches!(it, "=" | "==" | "!=" | "=~");
@@ -219,6 +231,26 @@ pub(super) fn tests_hostname(command: &str) -> bool {
         (words().any(is_name) || part.contains("uname -n")) && compares
             || part.split_once('|').is_some_and(is_piped)
     })
+}
+
+/// Whether `command` fails on the days for which a test of `date` does, because `&&` follows that.
+pub(super) fn tests_date(command: &str) -> bool {
+    const COMPARISONS: [&str; 11] = [
+        "=", "==", "!=", "-eq", "-ne", "-lt", "-le", "-gt", "-ge", "expr", "grep",
+    ];
+    let is_test = |part: &str| {
+        let has = |names: &[&str]| words_of_test(part).any(|it| names.contains(&basename(it)));
+        has(&["date"]) && has(&COMPARISONS) && !has(&["if", "while", "until"])
+    };
+    let Some((conditions, _)) = command.rsplit_once("&&") else {
+        return false;
+    };
+    conditions.split("&&").any(is_test) && !without_quoted(command).contains("||")
+}
+
+/// Also those within quotes and command substitutions.
+fn words_of_test(part: &str) -> impl Iterator<Item = &str> {
+    part.split(|it: char| it.is_whitespace() || "\"'`$(){}|".contains(it))
 }
 
 /// The first argument that looks like a lock file, as for a wrapper that is not known.
@@ -260,8 +292,24 @@ pub(super) fn shared_lock_files<'a, K>(
     files
 }
 
+/// `command` without quoted text, with `|` for each pipe and `;` for each other operator.
+pub(super) fn outline(command: &str) -> String {
+    let mut outline = without_quoted(command);
+    for (operator, plain) in [
+        (">&", ">"),
+        ("<&", "<"),
+        ("&>", ">"),
+        (">|", ">"),
+        ("||", ";"),
+        ("|&", "|"),
+    ] {
+        outline = outline.replace(operator, plain);
+    }
+    outline.trim_end_matches([' ', '\t', ';']).replace('&', ";")
+}
+
 /// Leaves out what is in quotes or escaped, where an operator means nothing.
-fn without_quoted(command: &str) -> String {
+pub(super) fn without_quoted(command: &str) -> String {
     let (mut kept, mut quote, mut chars) = (String::new(), None, command.chars());
     while let Some(char) = chars.next() {
         match (quote, char) {
@@ -292,12 +340,12 @@ pub(super) fn lock_file(command: &str) -> Option<&str> {
     values.find(|it| !it.starts_with('-') && it.parse::<f64>().is_err())
 }
 
-fn words(command: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(command: &str) -> impl Iterator<Item = &str> {
     let words = command.split(|it: char| it.is_whitespace() || "\"'();|&".contains(it));
     words.filter(|it| !["", "{"].contains(it))
 }
 
-fn basename(path: &str) -> &str {
+pub(super) fn basename(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! No error quotes its line, which may contain a password.
 
-use std::sync::LazyLock;
+use std::{mem, sync::LazyLock};
 
 use clap::Args;
 use leasehold::Cron;
@@ -12,6 +12,8 @@ use crate::{cli::Run, exit::Problem};
 
 pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 pub(super) const ANNOTATION: &str = "leasehold:";
+/// In a comment, it precedes the name of a guess that is wrong for the line below.
+pub(super) const ACCEPT: &str = "accept:";
 
 pub(super) struct Line<'a> {
     /// From 1.
@@ -19,6 +21,8 @@ pub(super) struct Line<'a> {
     /// With its line ending.
     pub(super) raw: &'a [u8],
     pub(super) kind: Kind<'a>,
+    /// The guesses that the comments above this job or variable accept.
+    pub(super) accepted: Vec<&'a [u8]>,
 }
 
 pub(super) enum Kind<'a> {
@@ -60,6 +64,8 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
     let text = text.trim_prefix(BOM);
     let mut lines: Vec<Line<'_>> = Vec::new();
     let mut pending: Option<(usize, &[u8])> = None;
+    // A job keeps its comments if a variable comes between them, like its annotation.
+    let (mut for_job, mut for_variable) = (Vec::new(), Vec::new());
     let unused = || {
         let hint = "put it above the job's line, or remove it";
         Kind::Invalid(Problem::usage("this name belongs to no job").hint(hint))
@@ -67,6 +73,8 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
     for (index, raw) in text.split_inclusive(|&it| it == b'\n').enumerate() {
         let content = content(raw);
         let kind = if let Some(comment) = content.strip_prefix(b"#") {
+            for_job.extend(accepted_guesses(comment));
+            for_variable.extend(accepted_guesses(comment));
             if let Some(annotation) = annotation(comment) {
                 if let Some((earlier, _)) = pending.replace((index, annotation)) {
                     lines[earlier].kind = unused();
@@ -75,7 +83,10 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
             } else if pending.is_some() && begins_with_option(comment) {
                 Kind::StrayOptions
             } else {
-                pending = pending.filter(|_| !is_disabled_job(comment));
+                if (pending.is_some() || !for_job.is_empty()) && is_disabled_job(comment) {
+                    pending = None;
+                    for_job.clear();
+                }
                 let note = pending.and_then(|_| hidden_disabled_job(comment));
                 let error = hidden_annotation(comment).map(Kind::Invalid);
                 error.or(note.map(Kind::Noted)).unwrap_or(Kind::Ignored)
@@ -89,7 +100,17 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
             entry(content).map_or_else(Kind::Invalid, |it| Kind::Job(Entry { annotation, ..it }))
         };
         let (number, kind) = (index + 1, disguised(content, &kind).unwrap_or(kind));
-        lines.push(Line { number, raw, kind });
+        let accepted = match kind {
+            Kind::Job(_) => mem::take(&mut for_job),
+            Kind::Variable(..) => mem::take(&mut for_variable),
+            _ => Vec::new(),
+        };
+        lines.push(Line {
+            number,
+            raw,
+            kind,
+            accepted,
+        });
     }
     if let Some((last, _)) = pending {
         lines[last].kind = unused();
@@ -164,6 +185,11 @@ fn annotation(comment: &[u8]) -> Option<&[u8]> {
     let (word, rest) = skip_blanks(comment).split_at_checked(ANNOTATION.len())?;
     word.eq_ignore_ascii_case(ANNOTATION.as_bytes())
         .then_some(rest)
+}
+
+fn accepted_guesses(comment: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let words = comment.split(|it| b" \t#,;.".contains(it));
+    words.filter_map(|it| it.strip_prefix(ACCEPT.as_bytes()))
 }
 
 /// Another program's option, such as rsync's `--delete`, may begin a remark.

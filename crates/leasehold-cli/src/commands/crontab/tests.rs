@@ -8,6 +8,7 @@ use super::{
     call::is_throttled,
     file::Crontab,
     import::convert,
+    pipelines::PIPEFAIL,
     queue::{Call, Queue},
     runner::should_report_errors,
     settings::Settings,
@@ -339,11 +340,12 @@ fn a_busy_minute_is_spread_over_five_seconds_and_a_short_deadline_comes_first() 
     assert_eq!(starts(500, 1)[498..], [4960, 250]);
 }
 
-/// Importing twice changes nothing, and the input's lines all remain, in their order.
+/// Importing twice changes nothing, and the input's lines all remain in their order, but for pipefail.
 fn check_import(text: &[u8]) {
     let Some(imported) = import(text) else { return };
     assert_eq!(import(&imported).as_ref(), Some(&imported), "{text:?}");
-    if !imported.windows(14).any(|it| it == b"LEASEHOLD_USER") {
+    let has = |word: &str| imported.windows(word.len()).any(|it| it == word.as_bytes());
+    if !has("LEASEHOLD_USER") && !has(PIPEFAIL) {
         let lines = syntax::lines(&imported);
         let mut lines = lines.iter();
         for line in syntax::lines(text) {
@@ -380,7 +382,7 @@ mod generated {
             "* * ",
         ];
         let words = &[
-            "go", " ", "\t", "%", "\\", "'", "\"", "=", "#", "é", "&&", "/a/b.sh",
+            "go", " ", "\t", "%", "\\", "'", "\"", "=", "#", "é", "&&", "/a/b.sh", "|gzip",
         ];
         let line = (select(starts), vec(select(words), 0..5));
         let line = line.prop_map(|(start, words)| format!("{start}{}\n", words.concat()));

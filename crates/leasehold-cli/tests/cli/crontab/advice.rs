@@ -6,7 +6,43 @@ use super::{FILE, ask, import, write};
 use crate::kit::{Said, Store, finish};
 
 /// Each is a crontab, the status of `import` and `check`, and a part of the only finding.
-const DOUBTFUL: [(&str, i32, &str); 21] = [
+const DOUBTFUL: [(&str, i32, &str); 29] = [
+    (
+        "SHELL=/bin/bash\n@daily set -o pipefail; sh -c '/bin/secret | gzip'",
+        0,
+        "bash -c",
+    ),
+    (
+        r#"0 3 1-7 * * [ "$(date +\%u)" = 1 ] && /bin/secret"#,
+        0,
+        "`* * mon#1`",
+    ),
+    (
+        r"0 3 28-31 * * test `date -d tomorrow +\%d` -eq 1 && /bin/secret",
+        0,
+        "`L * *`",
+    ),
+    (
+        r"@daily /bin/date +\%a | grep -q Mon && /bin/secret",
+        0,
+        "tests the date",
+    ),
+    (
+        "@daily /bin/secret | gzip > a.gz && /bin/upload",
+        0,
+        "set -o pipefail",
+    ),
+    ("@daily /bin/secret | /bin/upload", 0, "set -o pipefail"),
+    (
+        "@daily /bin/bash -l -c '/bin/secret | gzip > a.gz'",
+        0,
+        "set -o pipefail",
+    ),
+    (
+        "# leasehold: a\n@daily /bin/secret | gzip > a.gz",
+        0,
+        "set -o pipefail",
+    ),
     (
         "@daily /bin/tar czf secret-$(date +%F).tgz .",
         1,
@@ -87,10 +123,18 @@ LEASEHOLD_PREFIX=a/
 MAILTO=""
 RANDOM_DELAY=0
 LEASEHOLD_DEBUG=1
-@daily cd /srv && ./dump | gzip > "app-$(hostname)-$(date +\%F).gz"
+@daily cd /srv && ./dump > "app-$(hostname)-$(date +\%F).sql" && /bin/upload
+@daily [ -f "/srv/$(date +\%F)" ] && /bin/a
+@daily [ "$(date +\%u)" = 1 ] && /bin/a || true
+@daily if [ "$(date +\%u)" = 1 ] && [ -x /bin/a ]; then /bin/a; fi
+@daily /bin/a --since $(date | cut -c 1-3) `ls | wc -l`
+@daily echo reminder | /usr/bin/mail ops
 @daily /usr/bin/mail -s reminder ops%Check the backups.%
+# accept:pipeline
 @daily /bin/a | grep -v noise || true
+# accept:pipeline
 @daily /bin/a | grep -q healthy
+# accept:pipeline
 @daily /bin/a | grep error | /usr/bin/mail ops
 @daily /bin/a --match 'b | grep c'
 @daily test -x /bin/a && /bin/a --host $(hostname)
@@ -103,10 +147,13 @@ LEASEHOLD_DEBUG=1
 @daily /bin/flock /index /bin/b
 # leasehold: dispatcher --allow-overlap
 * * * * * /bin/php artisan schedule:run
+# leasehold: exclusive --also index
+* * * * * /bin/php artisan schedule:run
 PATH=bin
 @daily daemon --name a /bin/a
 SHELL=/bin/bash
 @daily /bin/diff <(/bin/a) <(/bin/b)
+@daily set -o pipefail; /bin/a | /bin/b && /bin/c
 "#;
 
 /// What `import` and then `check` say. The folder `bin` has a program with the name of a user.
@@ -211,7 +258,7 @@ fn crunz_keeps_the_name_that_earlier_releases_gave_it() {
 }
 
 #[test]
-fn a_wrapper_that_skips_an_overrun_gets_advice_but_no_option() {
+fn a_wrapper_that_skips_an_overrun_gets_the_option_or_if_it_has_a_name_advice() {
     for (wrapper, skips) in [
         ("flock -n /a", true),
         ("flock -E 0 -xn /a", true),
@@ -240,8 +287,10 @@ fn a_wrapper_that_skips_an_overrun_gets_advice_but_no_option() {
     ] {
         let line = format!("@daily /bin/{wrapper} ./sync\n");
         let [imported, checked] = review(&line);
-        assert!(!imported.stdout.contains("--skip-if-busy"));
-        for said in [imported, checked] {
+        assert_eq!(imported.stdout.contains("--skip-if-busy"), skips, "{line}");
+        assert!(!checked.stderr.contains("--skip-if-busy"), "{checked:?}");
+        for said in review(&format!("# leasehold: a\n{line}")) {
+            assert!(!said.stdout.contains("--skip-if-busy"));
             let advises = said.stderr.contains("add --skip-if-busy");
             assert_eq!((said.code(), advises), (0, skips), "{line}: {said:?}");
         }
@@ -278,7 +327,7 @@ fn a_line_that_waits_for_another_is_not_advised_to_skip() {
         "@daily /bin/flock -n own flock -w 3600 data ./backup\n@hourly /bin/flock data ./load";
     for said in review(text) {
         assert!(said.stderr.contains("--also data-lock"), "{said:?}");
-        assert!(!said.stderr.contains("--skip-if-busy"), "{said:?}");
+        assert!(!format!("{said:?}").contains("--skip-if-busy"), "{said:?}");
     }
 }
 
@@ -289,7 +338,7 @@ fn the_advice_for_an_inner_lock_file_names_the_lock_of_its_namespace() {
     let said = import(store, pair, " --namespace shop");
     assert!(
         said.stderr
-            .contains("give both lines --also shop.data-lock\n"),
+            .contains("give both lines --also shop.data-lock;"),
         "{said:?}"
     );
     // Another file of that name gives both locks a hash.
@@ -302,7 +351,7 @@ fn the_advice_for_an_inner_lock_file_names_the_lock_of_its_namespace() {
             .find_map(|it| it.strip_prefix("# leasehold: shop.load"))
             .unwrap();
         assert!(
-            said.stderr.contains(&format!("give both lines{option}\n")),
+            said.stderr.contains(&format!("give both lines{option};")),
             "{said:?}"
         );
         write(
@@ -320,10 +369,7 @@ fn the_advice_for_an_inner_lock_file_does_not_name_the_lock_of_another_file() {
                 @daily /bin/flock a/data ./two\n@daily /bin/flock b/data ./three\n";
     let said = import(&Store::new(), text, " --namespace shop");
     assert!(said.stdout.contains("--also shop.data-lock\n"), "{said:?}");
-    assert!(
-        said.stderr.contains("--also shop.data-lock-2\n"),
-        "{said:?}"
-    );
+    assert!(said.stderr.contains("--also shop.data-lock-2;"), "{said:?}");
 }
 
 #[test]

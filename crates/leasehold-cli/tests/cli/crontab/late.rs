@@ -5,7 +5,7 @@ use leasehold_testkit::{
     servers::{RedisServer, refusing_address},
 };
 
-use super::{ask, command, due_now, job, minutes_ago, seconds, write};
+use super::{ask, command, deploy, due_now, job, minutes_ago, seconds, write};
 use crate::kit::{Running, Store, finish, wait_until};
 
 fn run_by_hand(store: &Store, name: &str, schedule: &str) {
@@ -131,7 +131,8 @@ fn jobs_that_are_not_due_need_no_connection_and_those_that_have_run_share_one() 
     };
     let connections = |jobs: u32, schedule: &str| {
         let line = |it| format!("# leasehold: job-{it}\n{schedule} echo ran\n");
-        write(store, &String::from_iter((0..jobs).map(line)));
+        // A file that has just changed costs one more, to store the ages of its lines.
+        deploy(store, &String::from_iter((0..jobs).map(line)), 1);
         let before = total();
         let said = ask(store, "crontab run --once");
         assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));

@@ -1,9 +1,12 @@
 //! Lines that run, but whose success would mean nothing.
 
-use std::{fs, os::unix::fs::symlink};
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt, symlink},
+};
 
-use super::{ask, due_now, import, job, write};
-use crate::kit::Store;
+use super::{ask, command, due_now, import, job, write};
+use crate::kit::{Running, Store, wait_until};
 
 #[test]
 fn a_line_that_hides_undone_work_still_runs_but_fails_import_and_both_checks() {
@@ -111,5 +114,113 @@ fn a_schedule_in_quotes_is_named() {
             said.code() == 1 && said.stderr.contains("schedule is in quotes"),
             "{said:?}"
         );
+    }
+}
+
+/// What the first hint of `check` has in backticks.
+fn advised(store: &Store) -> String {
+    let said = ask(store, "crontab check");
+    said.stderr.split('`').nth(1).unwrap().to_owned()
+}
+
+#[test]
+fn the_advised_comment_accepts_one_guess_about_one_line() {
+    let store = &Store::new();
+    let statuses = || ["crontab check", "jobs --check --crontab"].map(|it| ask(store, it).code());
+    for (variable, command) in [
+        ("", "[ $(hostname) = $PRIMARY ] || ./follow"),
+        ("", "./agent &"),
+        ("", "leasehold --url=redis://:pw@h list"),
+        ("PROMPT=$USER>\n", "true"),
+        ("LEASEHOLD_PREFIX=team #1\n", "true"),
+    ] {
+        let lines =
+            |comment: &str| format!("{comment}\n{variable}{}", job("a", "@yearly", command));
+        write(store, &lines(""));
+        let comment = advised(store);
+        for (text, status) in [
+            (lines(&comment), 0),
+            (lines("# accept:date"), 1),
+            (lines(&format!("{comment}\nA=b\n# 0 3 * * * disabled")), 1),
+            (
+                lines(&comment) + variable + &job("b", "@yearly", command),
+                1,
+            ),
+        ] {
+            write(store, &text);
+            assert_eq!(statuses(), [status; 2], "{text}");
+        }
+    }
+    let both = "[ $(hostname) = a ] && ./agent &";
+    for (words, status) in [
+        ("accept:hostname", 1),
+        ("accept:hostname, accept:background", 0),
+    ] {
+        write(store, &job(&format!("a # {words}"), "@yearly", both));
+        assert_eq!(statuses(), [status; 2], "{words}");
+    }
+}
+
+#[test]
+fn the_advised_comment_accepts_a_lock_file_that_only_seems_shared() {
+    let store = &Store::new();
+    let [first, second] =
+        ["a", "b"].map(|it| job(it, "@daily", &format!("cd {it} && flock lock ./sync")));
+    write(store, &format!("{first}{second}"));
+    assert_eq!(ask(store, "crontab check").code(), 1);
+    write(store, &format!("{first}{}\n{second}", advised(store)));
+    assert_eq!(ask(store, "crontab check").code(), 0);
+}
+
+#[test]
+fn the_advised_replacement_of_mailto_mails_a_failure() {
+    let store = &Store::new();
+    let mail = store.path().join("mail");
+    fs::write(&mail, "#!/bin/sh\necho \"$2 to $3\"; /bin/cat").unwrap();
+    fs::set_permissions(mail, fs::Permissions::from_mode(0o755)).unwrap();
+    let line = job("a", "@daily", "echo reason >&2; exit 3");
+    write(store, &format!("MAILTO=ops\n{line}"));
+    let hook = advised(store).replace("ADDRESS", "ops");
+    write(store, &format!("{hook}\nPATH=.\n{line}"));
+    assert_eq!(ask(store, "crontab check").code(), 0);
+    assert_eq!(
+        ask(store, "crontab run --now a").stdout,
+        "a failed to ops\nreason\n"
+    );
+}
+
+#[test]
+fn a_comment_or_curly_quotes_in_the_prefix_fail_the_checks_and_the_runner_warns_but_keeps_it() {
+    for prefix in ["shop/ # production", "shop/\t#live", "“shop/”", "‘shop/’"] {
+        let store = &Store::new();
+        let lines = format!(
+            "LEASEHOLD_PREFIX={prefix}\n{}",
+            job("a", &due_now(), "echo ran")
+        );
+        let imported = import(store, &lines, "");
+        write(store, &lines);
+        let checked = ask(store, "crontab check");
+        for said in [imported, checked] {
+            assert!(
+                said.code() == 1 && said.stderr.contains("other locks"),
+                "{said:?}"
+            );
+        }
+        // No prefix can have a control character.
+        if prefix.contains('\t') {
+            continue;
+        }
+        let ran = ask(store, "crontab run --once");
+        assert_eq!((ran.code(), &*ran.stdout), (0, "ran\n"), "{ran:?}");
+        assert!(ran.stderr.contains("warning: app.cron:4:"), "{ran:?}");
+        assert_eq!(
+            store
+                .ask(["jobs", "--check", "a", "--prefix", prefix])
+                .code(),
+            0
+        );
+        assert_eq!(ask(store, "jobs --check --crontab").code(), 1);
+        let runner = Running::start(&mut command(store, "crontab run"));
+        wait_until("the warning", || runner.stderr().contains("other locks"));
     }
 }

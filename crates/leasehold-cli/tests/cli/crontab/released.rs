@@ -28,6 +28,14 @@ fn imported_again(text: &str, options: &str) -> String {
     import(store, text, options).stdout.replacen(&home, "", 1)
 }
 
+/// `imported` without what `import` adds to a new line, besides its name and its locks.
+fn without_additions(imported: &str) -> String {
+    let additions = [" --skip-if-busy", "set -o pipefail; "];
+    additions
+        .iter()
+        .fold(imported.to_owned(), |text, it| text.replace(it, ""))
+}
+
 /// `file` with the corrections that `check` asks for. The shell rejects the `%` under cron too.
 fn corrected(file: &str) -> String {
     let file = file.replace("$(hostname)", "$ROLE").replace("+%F", "+\\%F");
@@ -36,9 +44,8 @@ fn corrected(file: &str) -> String {
 
 #[test]
 fn import_proposes_the_released_names_and_adds_only_a_home_to_a_released_file() {
-    // The only option that a later release adds.
     let names = imported_again(&original(IMPORTED), "").replace(" --allow-overlap\n", "\n");
-    assert_eq!(names, IMPORTED);
+    assert_eq!(without_additions(&names), IMPORTED);
     assert_eq!(imported_again(IMPORTED, ""), IMPORTED);
 }
 
@@ -46,9 +53,9 @@ fn import_proposes_the_released_names_and_adds_only_a_home_to_a_released_file() 
 fn import_proposes_the_released_names_in_a_namespace_and_check_passes_them() {
     let store = &Store::new();
     for imported in IN_NAMESPACE {
-        for text in [&original(imported), imported] {
-            assert_eq!(imported_again(text, " --namespace shop"), imported);
-        }
+        let names = imported_again(&original(imported), " --namespace shop");
+        assert_eq!(without_additions(&names), imported);
+        assert_eq!(imported_again(imported, " --namespace shop"), imported);
         fs::write(store.path().join(FILE), corrected(imported)).unwrap();
         let said = ask(store, "crontab check");
         assert_eq!(said.code(), 0, "{said:?}");
@@ -152,6 +159,21 @@ fn released_and_current_hosts_share_a_file_in_both_orders() {
             .contains("another command")
     );
     assert_eq!(ask_previous(store, "jobs --check --crontab").code(), 0);
+}
+
+#[test]
+#[ignore = "deep: needs the previous release"]
+fn released_hosts_ignore_a_lines_age_and_run_what_import_writes() {
+    let (store, due) = (&Store::new(), &due_now());
+    let line = format!("# accept:hostname\n{due} (echo ran; exit 3) | tee log\n");
+    write(store, &import(store, &line, "").stdout);
+    assert_eq!(ask(store, "jobs --check --crontab").code(), 0);
+    let mut list = Command::new(previous_cli());
+    let listed = finish(list.args(["list", "--json", "--url", &store.url()]));
+    assert_eq!(listed.json()["locks"], json!([]));
+    assert_eq!(ask_previous(store, "jobs --check --crontab").code(), 0);
+    let said = ask_previous(store, "crontab run --once");
+    assert_eq!((said.code(), &*said.stdout), (1, "ran\n"), "{said:?}");
 }
 
 #[test]
