@@ -151,7 +151,7 @@ fn released_and_current_hosts_share_a_file_in_both_orders() {
             assert_eq!(ask_on(host, "jobs --check --crontab").code(), 0);
         }
     }
-    // The previous release ignores the note about another command.
+    // Another command under the same name fails the check only once that has lasted for an hour.
     write(store, &job("a", due, "echo other"));
     assert!(
         ask(store, "crontab run --once")

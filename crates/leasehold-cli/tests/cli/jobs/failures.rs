@@ -32,7 +32,7 @@ fn verdicts(store: &Store, cli: &Path) -> Value {
     let line = ["jobs", "--check", "job", "--json", "--url", &store.url()];
     let said = finish(Command::new(cli).args(line));
     let job = said.json()["jobs"][0].take();
-    let runs = ["last_run", "last_finished", "last_success"].map(|it| {
+    let runs = ["last_run", "last_finished", "last_success", "last_failure"].map(|it| {
         json!([
             job[it]["outcome"],
             job[it]["host"],
