@@ -2,8 +2,7 @@
 
 use std::{error::Error as StdError, fmt, pin::pin};
 
-pub(crate) use self::supervise::request_last_poll;
-use self::supervise::supervise;
+pub(crate) use self::supervise::{request_last_poll, supervise};
 use crate::{
     error::{Error, ErrorKind, Result},
     guard::Guard,

@@ -72,16 +72,6 @@ impl Error {
         )
     }
 
-    /// The error of a database without the table that `create` creates.
-    #[allow(dead_code)] // some features have no tables
-    pub(super) fn no_table(create: &str) -> Self {
-        let create = create.split_whitespace().collect::<Vec<_>>().join(" ");
-        Self::invalid(
-            "there is no table \"fences\": create it with prepare(), or in a migration",
-            format!("create it with: {create}"),
-        )
-    }
-
     /// Whether the holder came too late.
     #[must_use]
     pub const fn is_stale(&self) -> bool {

@@ -70,6 +70,7 @@ fn claim_as(path: &Path, resource: &str, token: FencingToken) -> Result<FencedFi
 
 /// A claimed file. Every call checks again.
 #[derive(Clone, Debug)]
+#[must_use = "only reads and writes through the claim are fenced"]
 pub struct FencedFile {
     path: PathBuf,
     mark: PathBuf,
@@ -198,6 +199,7 @@ impl Fence for Folder {
 
 /// A [`FencedFile`] that blocks no task.
 #[derive(Clone, Debug)]
+#[must_use = "only reads and writes through the claim are fenced"]
 pub struct Claimed(FencedFile);
 
 impl Claim for Claimed {

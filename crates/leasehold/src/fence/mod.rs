@@ -8,6 +8,9 @@
 //! you cannot read before you have claimed. That order matters: otherwise the previous holder's
 //! delayed write could arrive between your read and your write, and you would overwrite it.
 //!
+//! For a SQL database, use `transaction` of the module `sqlx` or `postgres`. It takes the lock,
+//! claims, runs your work, commits and releases, in that order.
+//!
 //! | resource | module | what is claimed |
 //! |---|---|---|
 //! | PostgreSQL | `postgres` (`tokio-postgres`), `sqlx` | your transaction |
@@ -43,6 +46,18 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Only what goes through the handle is fenced, so the compiler warns if you drop it at once:
+//!
+//! ```compile_fail
+//! # #![deny(unused_must_use)]
+//! # use leasehold::{Guard, fence::{self, Fence, memory::Memory}};
+//! # async fn charge(invoices: Memory, guard: &Guard) -> fence::Result<()> {
+//! invoices.claim("invoices/42", guard).await?;
+//! # Ok(())
+//! # }
+//! # fn main() {}
+//! ```
 
 #[cfg(feature = "etcd")]
 pub mod etcd;
@@ -69,9 +84,15 @@ pub mod zookeeper;
 
 mod error;
 mod pass;
+#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
+mod transaction;
 
 pub use error::{Error, Result};
 pub use pass::Pass;
+
+/// The script of the Redis fence, which the packages send with their users' clients.
+#[doc(hidden)]
+pub const REDIS_SCRIPT: &str = include_str!("redis/admit.lua");
 
 /// Resources that refuse a smaller fencing token than the largest they have seen.
 ///

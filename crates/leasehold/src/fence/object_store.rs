@@ -215,10 +215,10 @@ mod tests {
         let store = Arc::new(InMemory::new());
         let objects = Objects::new(Arc::clone(&store) as _);
         let [old, new] = [33, 34].map(|number| FencingToken::new(number).unwrap());
-        objects.claim("a", old).await.unwrap();
+        let _ = objects.claim("a", old).await.unwrap();
         store.delete(&Path::from("a")).await.unwrap();
         let missing = objects.read("a").await.unwrap().version;
-        objects.claim("a", new).await.unwrap();
+        let _ = objects.claim("a", new).await.unwrap();
         store.delete(&Path::from("a")).await.unwrap();
         let late = objects.replace("a", &missing, "fence 33 1", None).await;
         assert!(late.unwrap().is_none());
@@ -233,7 +233,7 @@ mod tests {
         let path = Path::from("a");
         store.put(&path, "fence 34 1\n".into()).await.unwrap();
         let [old, new] = [33, 34].map(|number| FencingToken::new(number).unwrap());
-        objects.claim("a", new).await.unwrap();
+        let _ = objects.claim("a", new).await.unwrap();
         store.delete(&path).await.unwrap();
         assert!(objects.claim("a", old).await.unwrap_err().is_stale());
         assert!(store.get(&path).await.is_err(), "made anew");

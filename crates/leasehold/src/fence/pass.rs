@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use leasehold_core::{FencingToken, Name, Ttl};
 
-use super::{Error, Result};
+use super::{Error, Result, sql::IdleTimeout};
 use crate::{driver::caller::WeakCaller, guard::Guard};
 
 /// What a holder shows to a resource: a fencing token and, where they are known, the lock it is of
@@ -49,8 +49,8 @@ impl Pass {
     /// How long a claimed SQL transaction may send nothing before the server ends it and its
     /// connection. A holder that is paused blocks its successor's claim for that long.
     ///
-    /// Default: 15 minutes or the lock's TTL, whichever is longer. With zero, or a token without a
-    /// TTL, the claim sets no timeout.
+    /// Default: 15 minutes or the lock's TTL, whichever is longer, unless the database has a stricter
+    /// setting. With zero, or a token without a TTL, the claim sets no timeout.
     #[must_use]
     pub const fn with_idle_timeout(mut self, limit: Duration) -> Self {
         self.idle_timeout = Some(limit);
@@ -98,8 +98,11 @@ impl Pass {
     /// The [idle timeout](Self::with_idle_timeout) that a claim sets, if any.
     #[must_use]
     pub fn idle_timeout(&self) -> Option<Duration> {
-        let default = self.ttl.map(|ttl| ttl.get().max(Self::IDLE_TIMEOUT));
-        self.idle_timeout.or(default).filter(|it| !it.is_zero())
+        self.idle_limit().map(IdleTimeout::span)
+    }
+
+    pub(super) fn idle_limit(&self) -> Option<IdleTimeout> {
+        IdleTimeout::of(self.idle_timeout, self.ttl.map(Ttl::get))
     }
 
     /// The fencing token to show to `resource`, if this is a pass for it.
@@ -215,7 +218,7 @@ mod tests {
         let guard = client.lock("a").acquire().await.unwrap();
         let pass = Pass::from(&guard);
         assert_eq!(pass.idle_timeout(), Some(Pass::IDLE_TIMEOUT));
-        fence.claim("a", pass.clone()).await.unwrap();
+        let _ = fence.claim("a", pass.clone()).await.unwrap();
         drop(guard);
         std::assert_matches!(pass.check(), Err(Error::Lost(_)));
         let _next = client

@@ -1,29 +1,35 @@
 //! PostgreSQL, with `tokio-postgres`.
 //!
 //! ```no_run
-//! # async fn book(client: &mut tokio_postgres::Client, guard: &leasehold::Guard)
+//! # async fn book(db: &mut tokio_postgres::Client, locks: &leasehold::Client)
 //! # -> Result<(), Box<dyn std::error::Error>> {
 //! use leasehold::fence::postgres;
 //!
-//! postgres::prepare(client).await?; // once: the table `fences`
-//! let tx = postgres::claim(client, "invoices/42", guard).await?;
-//! let row = tx.query_one("SELECT total FROM invoices WHERE id = 42", &[]).await?;
-//! let total: i64 = row.get(0);
-//! tx.execute("UPDATE invoices SET total = $1 WHERE id = 42", &[&(total + 1)]).await?;
-//! tx.commit().await?;
-//! # Ok(())
+//! postgres::prepare(db).await?; // once: the table `fences`
+//! postgres::transaction(&locks.lock("invoices/42"), db, async |tx, _guard| {
+//!     let row = tx.query_one("SELECT total FROM invoices WHERE id = 42", &[]).await?;
+//!     let total: i64 = row.get(0);
+//!     tx.execute("UPDATE invoices SET total = $1 WHERE id = 42", &[&(total + 1)]).await?;
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 
 use std::ops::{Deref, DerefMut};
 
 use leasehold_core::FencingToken;
-use tokio_postgres::{Client, GenericClient, Transaction, error::SqlState, types::Type};
+use tokio_postgres::{
+    Client, GenericClient, Transaction,
+    types::{ToSql, Type},
+};
 
 use super::{
     Error, Pass, Result,
-    sql::{self, POSTGRES},
+    sql::{self, Dialect, POSTGRES, Row, Statement, Steps, Stop, Value},
+    transaction::{check, release, while_held},
 };
+use crate::{Guard, Lock};
 
 /// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
@@ -35,25 +41,49 @@ use super::{
 ///
 /// Safe: the table may have been created.
 pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
-    for probe in sql::HAS_PLPGSQL {
-        if !client
-            .query_typed(probe, &[])
-            .await
-            .is_ok_and(|rows| !rows.is_empty())
-        {
-            return client.batch_execute(POSTGRES.table).await.map_err(failed);
-        }
+    Ok(drive(client, Dialect::Postgres.create_table()).await?)
+}
+
+/// Takes `lock`, begins a transaction, claims the lock's name, runs `work`, commits and releases.
+///
+/// If `work` fails, the transaction is rolled back. If the lock is lost before the commit, `work` is
+/// dropped as in [`Lock::run`], and the transaction is rolled back too. Once the commit has
+/// succeeded, so does the call, even if the lock was lost meanwhile or its release fails.
+///
+/// # Errors
+///
+/// The work's own, those of [`Lock::acquire`] and of [`claim`], and [`Error::Lost`]. After each of
+/// them, nothing was committed. The driver's error can come from the commit, whose outcome is
+/// unknown if the connection has failed.
+///
+/// # Cancel safety
+///
+/// The lock is released in the background. The transaction is rolled back, unless its commit was
+/// already sent.
+pub async fn transaction<T, E, F>(lock: &Lock, client: &mut Client, work: F) -> Result<T, E>
+where
+    E: From<crate::Error> + From<Error> + From<tokio_postgres::Error>,
+    F: AsyncFnOnce(&mut Transaction<'_>, &Guard) -> Result<T, E>,
+{
+    let guard = lock.acquire().await?;
+    let outcome = async {
+        let name = guard.name().as_str();
+        let mut claimed = claim(client, name, &guard).await?;
+        let done = while_held(&guard, work(&mut claimed.transaction, &guard)).await??;
+        let mark = (claimed.query_typed_opt(POSTGRES.seen, &[(&name, Type::TEXT)])).await?;
+        check(&guard, mark.map(|row| row.try_get(0)).transpose()?)?;
+        claimed.commit().await?;
+        Ok(done)
     }
-    let table = sql::concurrent_postgres_table();
-    client.batch_execute(&table).await.map_err(failed)
+    .await;
+    release(guard).await;
+    outcome
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
 /// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
 /// server ends it, and the connection, when it hears nothing for the pass's
 /// [idle timeout](Pass::with_idle_timeout).
-///
-/// [`Guard`]: crate::Guard
 ///
 /// # Errors
 ///
@@ -71,47 +101,29 @@ pub async fn claim<'c>(
 ) -> Result<Claimed<'c>> {
     let pass = pass.into();
     let token = pass.for_resource(resource)?;
-    // Over the one that the library begins, which has no limit, and over one that was in vain.
-    let begin = format!("ROLLBACK; {}", POSTGRES.begin(pass.idle_timeout()));
-    let transaction = client.transaction().await.map_err(failed)?;
+    let transaction = client.transaction().await.map_err(Error::store)?;
     for _ in 0..sql::ATTEMPTS {
-        let begun = transaction.batch_execute(&begin);
-        // Sent together, and in this order.
-        match tokio::try_join!(biased; begun, raise(&transaction, resource, token)) {
-            Ok(((), kept)) => {
-                sql::check_claim(resource, token, kept)?;
+        // This replaces the transaction of a failed attempt, and costs the first no round trip.
+        let begun = async {
+            let begun = transaction.batch_execute("ROLLBACK; BEGIN").await;
+            begun.map_err(Stop::Failed)
+        };
+        let steps = sql::claim(Dialect::Postgres, resource, &pass);
+        match tokio::try_join!(biased; begun, drive(&transaction, steps)) {
+            Ok(_) => {
                 pass.check()?;
                 return Ok(Claimed { transaction, token });
             }
-            Err(error) if error.code().is_some_and(|it| sql::begins_again(it.code())) => {}
-            Err(error) => return Err(failed(error)),
+            Err(Stop::Failed(error))
+                if error.code().is_some_and(|it| sql::begins_again(it.code())) => {}
+            Err(stop) => return Err(stop.into()),
         }
     }
     Err(sql::crowded(resource))
 }
 
-/// Raises the mark unless it is higher, and answers it.
-async fn raise(
-    transaction: &Transaction<'_>,
-    resource: &str,
-    token: FencingToken,
-) -> Result<Option<i64>, tokio_postgres::Error> {
-    let number = token.get().cast_signed(); // at most 2^53
-    // With the types given, the statement needs no round trip to prepare it.
-    let claimed = transaction
-        .query_typed_opt(
-            POSTGRES.claim,
-            &[(&resource, Type::TEXT), (&number, Type::INT8)],
-        )
-        .await?;
-    let row = match claimed {
-        Some(row) => Some(row),
-        None => transaction.query_opt(POSTGRES.seen, &[&resource]).await?,
-    };
-    row.map(|row| row.try_get(0)).transpose()
-}
-
 /// A transaction in which the resource is claimed; rolled back when dropped.
+#[must_use = "if unused, the transaction is rolled back at once, and nothing is fenced"]
 pub struct Claimed<'t> {
     transaction: Transaction<'t>,
     token: FencingToken,
@@ -160,9 +172,36 @@ impl std::fmt::Debug for Claimed<'_> {
     }
 }
 
-fn failed(error: tokio_postgres::Error) -> Error {
-    if error.code() == Some(&SqlState::UNDEFINED_TABLE) {
-        return Error::no_table(POSTGRES.table);
+async fn drive(
+    client: &(impl GenericClient + Sync),
+    mut steps: Steps,
+) -> Result<(), Stop<tokio_postgres::Error>> {
+    let mut outcome = Ok(Row::new());
+    while let Some(statement) = steps.advance(outcome, describe)? {
+        outcome = run(client, statement).await;
     }
-    Error::store(error)
+    Ok(())
+}
+
+async fn run(
+    client: &(impl GenericClient + Sync),
+    statement: Statement,
+) -> Result<Row, tokio_postgres::Error> {
+    // With the types given, the statement needs no round trip to prepare it.
+    let values: Vec<_> = statement.values.iter().map(typed).collect();
+    let rows = client.query_typed(&statement.sql, &values).await?;
+    let mark = rows.first().map(|row| row.try_get(0)).transpose()?;
+    Ok(mark.map(sql::row).unwrap_or_default())
+}
+
+fn typed(value: &Value) -> (&(dyn ToSql + Sync), Type) {
+    match value {
+        Value::Text(text) | Value::Bytes(text) => (text, Type::TEXT),
+        Value::Number(number) => (number, Type::INT8),
+    }
+}
+
+fn describe(error: &tokio_postgres::Error) -> String {
+    let reply = error.as_db_error();
+    reply.map_or_else(String::new, |it| format!("{} {it}", it.code().code()))
 }

@@ -24,11 +24,14 @@
 use std::ops::Deref;
 
 use leasehold_core::FencingToken;
-use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior::Immediate};
+use rusqlite::{
+    Connection, OptionalExtension, Transaction, TransactionBehavior::Immediate, params_from_iter,
+    types,
+};
 
 use super::{
     Error, Pass, Result,
-    sql::{SQLITE, check_claim},
+    sql::{self, Dialect, Row, Statement, Steps, Value},
 };
 
 /// Creates the table `fences` unless it is there.
@@ -37,7 +40,7 @@ use super::{
 ///
 /// [`Error::Store`], for example because the file is read-only.
 pub fn prepare(connection: &Connection) -> Result<()> {
-    connection.execute_batch(SQLITE.table).map_err(failed)
+    drive(connection, Dialect::Sqlite.create_table())
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
@@ -56,26 +59,17 @@ pub fn claim<'c>(
 ) -> Result<Claimed<'c>> {
     let pass = pass.into();
     let token = pass.for_resource(resource)?;
-    let number = token.get().cast_signed(); // at most 2^53
     let transaction = connection
         .transaction_with_behavior(Immediate)
-        .map_err(failed)?;
-    let first = |row: &Row<'_>| row.get(0);
-    let claim = transaction.query_row(SQLITE.claim, (resource, number), first);
-    let kept = match claim.optional().map_err(failed)? {
-        Some(kept) => Some(kept),
-        None => {
-            let seen = transaction.query_row(SQLITE.seen, [resource], first);
-            seen.optional().map_err(failed)?
-        }
-    };
-    check_claim(resource, token, kept)?;
+        .map_err(Error::store)?;
+    drive(&transaction, sql::claim(Dialect::Sqlite, resource, &pass))?;
     pass.check()?;
     Ok(Claimed { transaction, token })
 }
 
 /// A transaction in which the resource is claimed; rolled back when dropped.
 #[derive(Debug)]
+#[must_use = "if unused, the transaction is rolled back at once, and nothing is fenced"]
 pub struct Claimed<'c> {
     transaction: Transaction<'c>,
     token: FencingToken,
@@ -106,12 +100,21 @@ impl Deref for Claimed<'_> {
     }
 }
 
-fn failed(error: rusqlite::Error) -> Error {
-    let text = error.to_string();
-    if text.contains("no such table: fences") {
-        return Error::no_table(SQLITE.table);
+fn drive(connection: &Connection, mut steps: Steps) -> Result<()> {
+    let mut outcome = Ok(Row::new());
+    while let Some(statement) = steps.advance(outcome, ToString::to_string)? {
+        outcome = run(connection, statement);
     }
-    Error::store(error)
+    Ok(())
+}
+
+fn run(connection: &Connection, statement: Statement) -> rusqlite::Result<Row> {
+    let values = statement.values.into_iter().map(|value| match value {
+        Value::Text(text) | Value::Bytes(text) => types::Value::Text(text),
+        Value::Number(number) => types::Value::Integer(number),
+    });
+    let mark = connection.query_row(&statement.sql, params_from_iter(values), |row| row.get(0));
+    Ok(mark.optional()?.map(sql::row).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -132,6 +135,6 @@ mod tests {
         let mut db = Connection::open_in_memory().unwrap();
         prepare(&db).unwrap();
         drop(claim(&mut db, "a", FencingToken::MAX).unwrap());
-        claim(&mut db, "a", FencingToken::new(1).unwrap()).unwrap();
+        drop(claim(&mut db, "a", FencingToken::new(1).unwrap()).unwrap());
     }
 }

@@ -5,19 +5,19 @@
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
-//! # async fn charge(pool: sqlx::PgPool, guard: leasehold::Guard) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn charge(pool: sqlx::PgPool, locks: leasehold::Client) -> Result<(), Box<dyn std::error::Error>> {
 //! use leasehold::fence::sqlx as fence;
 //! use sqlx::{query, query_scalar};
 //!
-//! let mut connection = pool.acquire().await?;
-//! fence::prepare(&mut *connection).await?; // once: the table `fences`
-//! let mut tx = fence::claim(&mut *connection, "invoices/42", &guard).await?;
-//! let read = query_scalar("SELECT total FROM invoices WHERE id = 42");
-//! let total: i64 = read.fetch_one(&mut **tx).await?;
-//! let write = query("UPDATE invoices SET total = $1 WHERE id = 42");
-//! write.bind(total + 1).execute(&mut **tx).await?;
-//! tx.commit().await?;
-//! # Ok(())
+//! fence::prepare(&mut *pool.acquire().await?).await?; // once: the table `fences`
+//! fence::transaction(&locks.lock("invoices/42"), &pool, async |tx, _guard| {
+//!     let read = query_scalar("SELECT total FROM invoices WHERE id = 42");
+//!     let total: i64 = read.fetch_one(&mut *tx).await?;
+//!     let write = query("UPDATE invoices SET total = $1 WHERE id = 42");
+//!     write.bind(total + 1).execute(&mut *tx).await?;
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 
@@ -29,13 +29,15 @@ use std::{
 use leasehold_core::FencingToken;
 use sqlx::{
     AssertSqlSafe, ColumnIndex, Connection, Database, Decode, Encode, Executor, IntoArguments,
-    Transaction, Type,
+    Pool, Transaction, Type, pool::PoolConnection,
 };
 
 use super::{
     Error, Pass, Result,
-    sql::{self, MYSQL, POSTGRES, SQLITE, Statements},
+    sql::{self, Dialect, IdleTimeout, Row, Statement, Steps, Stop, Value},
+    transaction::{check, release, while_held},
 };
+use crate::{Guard, Lock};
 
 /// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
@@ -50,25 +52,92 @@ pub async fn prepare<C: Connection>(connection: &mut C) -> Result<()>
 where
     for<'e> &'e mut C: Executor<'e, Database = C::Database>,
 {
-    let mut has_plpgsql = C::Database::NAME == "PostgreSQL";
-    for probe in sql::HAS_PLPGSQL {
-        has_plpgsql = has_plpgsql && matches!(connection.fetch_optional(probe).await, Ok(Some(_)));
+    let mut steps = dialect::<C::Database>()?.create_table();
+    let mut outcome = Ok(Row::new());
+    while let Some(statement) = steps.advance(outcome, describe)? {
+        // These have no parameters, and return 1 or nothing.
+        let found = (connection.fetch_optional(AssertSqlSafe(statement.sql))).await;
+        outcome = found.map(|row| row.map(|_| sql::row(1)).unwrap_or_default());
     }
-    let table = match has_plpgsql {
-        true => sql::concurrent_postgres_table(),
-        false => statements::<C::Database>()?.table.into(),
-    };
-    let created = connection.execute(AssertSqlSafe(table)).await;
-    created.map_err(failed::<C::Database>)?;
     Ok(())
+}
+
+/// Takes `lock`, begins a transaction, claims the lock's name, runs `work`, commits and releases.
+///
+/// If `work` fails, the transaction is rolled back. If the lock is lost before the commit, `work` is
+/// dropped as in [`Lock::run`], and the transaction is rolled back too. Once the commit has
+/// succeeded, so does the call, even if the lock was lost meanwhile or its release fails.
+///
+/// It takes a connection from `pool` only once it has the lock, so waiters do not exhaust the pool.
+///
+/// # Errors
+///
+/// The work's own, those of [`Lock::acquire`] and of [`claim`], and [`Error::Lost`]. After each of
+/// them, nothing was committed. The driver's error can come from the commit, whose outcome is
+/// unknown if the connection has failed.
+///
+/// # Cancel safety
+///
+/// The lock is released in the background. The transaction is rolled back, unless its commit was
+/// already sent.
+pub async fn transaction<DB, T, E, F>(lock: &Lock, pool: &Pool<DB>, work: F) -> Result<T, E>
+where
+    E: From<crate::Error> + From<Error> + From<sqlx::Error>,
+    F: AsyncFnOnce(&mut DB::Connection, &Guard) -> Result<T, E>,
+    DB: Database<Arguments: IntoArguments<DB>>,
+    for<'e> &'e mut DB::Connection: Executor<'e, Database = DB>,
+    for<'q> &'q str: Encode<'q, DB> + Type<DB>,
+    for<'q> i64: Encode<'q, DB> + Decode<'q, DB> + Type<DB>,
+    usize: ColumnIndex<DB::Row>,
+{
+    let dialect = dialect::<DB>()?;
+    let guard = lock.acquire().await?;
+    let outcome = async {
+        let name = guard.name().as_str();
+        let mut borrowed = Borrowed {
+            connection: pool.acquire().await?,
+            closes: dialect == Dialect::Mysql,
+        };
+        let mut claimed = claim(&mut *borrowed.connection, name, &guard).await?;
+        let worked = while_held(&guard, work(&mut claimed.transaction, &guard)).await?;
+        let done = match worked {
+            Ok(done) => done,
+            Err(error) => {
+                borrowed.closes &= claimed.rollback().await.is_err();
+                return Err(error);
+            }
+        };
+        let seen = sqlx::query_scalar(dialect.statements().seen).bind(name);
+        let mark = seen.fetch_optional(&mut *claimed.transaction).await?;
+        check(&guard, mark)?;
+        claimed.commit().await?;
+        borrowed.closes = false;
+        Ok(done)
+    }
+    .await;
+    release(guard).await;
+    outcome
+}
+
+/// A pool rolls back a dropped transaction. On MySQL, it would miss one whose `BEGIN` was cancelled,
+/// and keep the idle timeout, so that connection is closed unless its transaction has ended.
+struct Borrowed<DB: Database> {
+    connection: PoolConnection<DB>,
+    closes: bool,
+}
+
+impl<DB: Database> Drop for Borrowed<DB> {
+    fn drop(&mut self) {
+        if self.closes {
+            self.connection.close_on_drop();
+        }
+    }
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
 /// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
 /// server ends it, and the connection, when it hears nothing for the pass's
 /// [idle timeout](Pass::with_idle_timeout); not so SQLite.
-///
-/// [`Guard`]: crate::Guard
 ///
 /// # Errors
 ///
@@ -94,25 +163,25 @@ where
 {
     let pass = pass.into();
     let token = pass.for_resource(resource)?;
-    let statements = statements::<C::Database>()?;
-    let begin = statements.begin(pass.idle_timeout());
+    let dialect = dialect::<C::Database>()?;
+    let begin = begin(dialect, &pass);
     let begun = connection.begin_with(AssertSqlSafe(begin.clone())).await;
     let mut claimed = Claimed {
-        transaction: begun.map_err(failed::<C::Database>)?,
+        transaction: begun.map_err(cannot_begin)?,
         token,
-        lift: pass.idle_timeout().and(statements.lift),
+        lift: pass.idle_timeout().and(dialect.statements().lift),
     };
     for _ in 0..sql::ATTEMPTS {
-        let raised = raise(&mut *claimed.transaction, statements, resource, token).await;
-        let outcome = match raised {
-            Err(error) if begins_again(&error) => {
+        let steps = sql::claim(dialect, resource, &pass);
+        let outcome = match drive(&mut *claimed.transaction, steps).await {
+            Err(Stop::Failed(error)) if begins_again(&error) => {
                 let begin = AssertSqlSafe(format!("ROLLBACK; {begin}"));
                 let begun = claimed.transaction.execute(begin).await;
-                begun.map_err(failed::<C::Database>)?;
+                begun.map_err(Error::store)?;
                 continue;
             }
-            Err(error) => Err(failed::<C::Database>(error)),
-            Ok(kept) => sql::check_claim(resource, token, kept).and_then(|()| pass.check()),
+            Err(stop) => Err(stop.into()),
+            Ok(()) => pass.check(),
         };
         return match outcome {
             Ok(()) => Ok(claimed),
@@ -127,13 +196,20 @@ where
     Err(sql::crowded(resource))
 }
 
-/// Raises the mark unless it is higher, and answers it.
-async fn raise<C>(
-    connection: &mut C,
-    statements: &Statements,
-    resource: &str,
-    token: FencingToken,
-) -> Result<Option<i64>, sqlx::Error>
+/// On MySQL it also sets the idle timeout, for the session, so the transaction's end must lift it.
+fn begin(dialect: Dialect, pass: &Pass) -> String {
+    let statements = dialect.statements();
+    match pass.idle_limit().filter(|_| dialect == Dialect::Mysql) {
+        Some(IdleTimeout::AtMost(span)) => {
+            let seconds = span.as_secs();
+            let stricter = format!("CAST(LEAST(@@global.wait_timeout, {seconds}) AS UNSIGNED)");
+            format!("BEGIN; SET SESSION wait_timeout = {stricter}")
+        }
+        timeout => statements.begin(timeout.map(IdleTimeout::span)),
+    }
+}
+
+async fn drive<C>(connection: &mut C, mut steps: Steps) -> Result<(), Stop<sqlx::Error>>
 where
     C: Connection<Database: Database<Connection = C>>,
     for<'e> &'e mut C: Executor<'e, Database = C::Database>,
@@ -142,19 +218,23 @@ where
     for<'q> i64: Encode<'q, C::Database> + Decode<'q, C::Database> + Type<C::Database>,
     usize: ColumnIndex<<C::Database as Database>::Row>,
 {
-    let number = token.get().cast_signed(); // at most 2^53
-    let claim = sqlx::query_scalar(statements.claim)
-        .bind(resource)
-        .bind(number);
-    let kept = claim.fetch_optional(&mut *connection).await?;
-    if kept.is_some() {
-        return Ok(kept);
+    let mut outcome = Ok(Row::new());
+    while let Some(Statement { sql, values }) = steps.advance(outcome, describe)? {
+        let mut query = sqlx::query_scalar(AssertSqlSafe(sql));
+        for value in &values {
+            query = match value {
+                Value::Text(text) | Value::Bytes(text) => query.bind(text.as_str()),
+                Value::Number(number) => query.bind(*number),
+            };
+        }
+        let mark = query.fetch_optional(&mut *connection).await;
+        outcome = mark.map(|it| it.map(sql::row).unwrap_or_default());
     }
-    let seen = sqlx::query_scalar(statements.seen).bind(resource);
-    seen.fetch_optional(connection).await
+    Ok(())
 }
 
 /// A transaction in which the resource is claimed; rolled back when dropped.
+#[must_use = "if unused, the transaction is rolled back at once, and nothing is fenced"]
 pub struct Claimed<'c, DB: Database> {
     transaction: Transaction<'c, DB>,
     token: FencingToken,
@@ -236,11 +316,11 @@ impl<DB: Database> fmt::Debug for Claimed<'_, DB> {
 }
 
 /// Told apart by name, so that no driver needs to be compiled here.
-fn statements<DB: Database>() -> Result<&'static Statements> {
+fn dialect<DB: Database>() -> Result<Dialect> {
     match DB::NAME {
-        "PostgreSQL" => Ok(&POSTGRES),
-        "MySQL" => Ok(&MYSQL),
-        "SQLite" => Ok(&SQLITE),
+        "PostgreSQL" => Ok(Dialect::Postgres),
+        "MySQL" => Ok(Dialect::Mysql),
+        "SQLite" => Ok(Dialect::Sqlite),
         other => Err(Error::invalid(
             format!("there are no statements for {other}"),
             "begin with those of leasehold::fence::sql",
@@ -253,18 +333,15 @@ fn begins_again(error: &sqlx::Error) -> bool {
     error.is_some_and(|error| error.code().is_some_and(|code| sql::begins_again(&code)))
 }
 
-fn failed<DB: Database>(error: sqlx::Error) -> Error {
+fn describe(error: &sqlx::Error) -> String {
+    let code = error.as_database_error().and_then(|it| it.code());
+    format!("{} {error}", code.unwrap_or_default())
+}
+
+fn cannot_begin(error: sqlx::Error) -> Error {
     if matches!(error, sqlx::Error::InvalidSavePointStatement) {
         let hint = "commit it first: a claim begins a transaction, so that nothing is read before";
         return Error::invalid("the connection is in a transaction", hint);
     }
-    let missing = error.as_database_error().is_some_and(|error| {
-        let code = error.code();
-        ["42P01", "42S02"].contains(&code.as_deref().unwrap_or_default())
-            || error.message().contains("no such table: fences")
-    });
-    match statements::<DB>() {
-        Ok(statements) if missing => Error::no_table(statements.table),
-        _ => Error::store(error),
-    }
+    Error::store(error)
 }

@@ -96,6 +96,7 @@ impl<S: Versioned> Fence for S {
 
 /// A claimed resource. Every call checks again.
 #[derive(Clone, Debug)]
+#[must_use = "only reads and writes through the claim are fenced"]
 pub struct Claimed<S: Versioned> {
     pub(super) store: S,
     pub(super) resource: String,

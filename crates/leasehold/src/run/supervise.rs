@@ -26,7 +26,7 @@ tokio::task_local! {
 }
 
 /// The result of `work`, or `None` if the lock was lost first.
-pub(super) async fn supervise<F: Future>(
+pub(crate) async fn supervise<F: Future>(
     held: &impl Hold,
     mut work: Pin<&mut F>,
 ) -> Option<F::Output> {

@@ -7,11 +7,13 @@
 
 mod crowd;
 mod fixture;
+mod locked_transaction;
 mod lost;
 mod misuse;
 mod scenario;
 mod sql;
 mod transaction;
+mod unused;
 
 /// The scenarios, for one kind of resource.
 macro_rules! kinds {

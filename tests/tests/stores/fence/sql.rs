@@ -6,7 +6,7 @@ use leasehold::{
     Client, FencingToken, Guard, Ttl,
     fence::{Error, Pass, postgres as fence_postgres, sqlx as fence},
 };
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 use leasehold_tests::topology::shared;
 use sqlx::{Connection, Executor, MySqlConnection, PgConnection};
 use tokio::time::{sleep, timeout};
@@ -108,7 +108,7 @@ macro_rules! tests {
                     let stopped = fence::claim(&mut old, "a", impatient(&guard));
                     let stopped = stopped.await.unwrap();
                     let next = fence::claim(&mut new, "a", FencingToken::MAX);
-                    timeout(PATIENCE, next).await.unwrap().unwrap();
+                    let _ = timeout(PATIENCE, next).await.unwrap().unwrap();
                     stopped.commit().await.unwrap_err();
                 });
             }
@@ -222,7 +222,7 @@ macro_rules! tests {
                     let claim = fence::claim(&mut database, "a", token(34)).await;
                     invalid(&claim.unwrap_err(), "no table", "CREATE TABLE");
                     fence::prepare(&mut database).await.unwrap();
-                    fence::claim(&mut database, "a", token(34)).await.unwrap();
+                    let _ = fence::claim(&mut database, "a", token(34)).await.unwrap();
                 });
             }
 
@@ -256,6 +256,43 @@ macro_rules! tests {
 
 tests!(postgres_sqlx, POSTGRES, PgConnection);
 tests!(mariadb_sqlx, MARIADB, MySqlConnection);
+
+#[test]
+fn only_the_option_loosens_the_idle_timeout_of_the_database() {
+    let (postgres, mariadb) = (postgres(), MariadbServer::start());
+    macro_rules! limits {
+        ($dialect:ident, $connection:ty, $url:expr, $stricter:literal) => {{
+            let mut database = <$connection>::connect($url).await.unwrap();
+            database.execute($stricter).await.unwrap();
+            fence::prepare(&mut database).await.unwrap();
+            let default = Pass::from(token(34)).with_ttl(Ttl::DEFAULT);
+            let mut limits: Vec<String> = Vec::new();
+            for pass in [default.clone(), default.with_idle_timeout(10 * PATIENCE)] {
+                let mut claimed = fence::claim(&mut database, "strict", pass).await.unwrap();
+                let limit = sqlx::query_scalar($dialect.limit);
+                limits.push(limit.fetch_one(&mut **claimed).await.unwrap());
+                claimed.commit().await.unwrap();
+            }
+            limits
+        }};
+    }
+    run(async {
+        let limits = limits!(
+            POSTGRES,
+            PgConnection,
+            &postgres.place,
+            "SET idle_in_transaction_session_timeout = '2min'"
+        );
+        assert_eq!(limits, ["2min", "10min"]);
+        let limits = limits!(
+            MARIADB,
+            MySqlConnection,
+            &mariadb.url(),
+            "SET GLOBAL wait_timeout = 120"
+        );
+        assert_eq!(limits, ["120", "600"]);
+    });
+}
 
 /// The claim writes its row although no reply arrives after that to the driver's own `BEGIN`.
 #[test]
@@ -360,7 +397,7 @@ fn tokio_postgres_knows_missing_tables_stopped_holders_and_repeatable_read() {
         let stopped = timeout(PATIENCE, both).await.unwrap().unwrap();
 
         let next = fence_postgres::claim(&mut old, "a", FencingToken::MAX);
-        timeout(PATIENCE, next).await.unwrap().unwrap();
+        let _ = timeout(PATIENCE, next).await.unwrap().unwrap();
         stopped.commit().await.unwrap_err();
     });
 }

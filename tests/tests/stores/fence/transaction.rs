@@ -124,7 +124,7 @@ fn what_is_no_mark_is_told_and_left_alone() {
 
         let servers = zookeeper.connect_string();
         let nodes = fence::nodes(&servers).await;
-        nodes.claim("other", token(1)).await.unwrap();
+        let _ = nodes.claim("other", token(1)).await.unwrap();
         let client = zookeeper_client::Client::connect(&servers).await.unwrap();
         let set = client.set_data("/fenced/other.fence", b"something", None);
         set.await.unwrap();

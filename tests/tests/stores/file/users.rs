@@ -143,7 +143,8 @@ fn what_root_creates_in_a_user_s_home_belongs_to_the_user() {
         command.env("HOME", &alice).env_remove("XDG_STATE_HOME");
         Holder::spawn(command.args(["file:", "try", "x"])).expect("granted");
     }
-    leasehold::fence::file::claim(alice.join("data"), leasehold::FencingToken::MAX).unwrap();
+    let _ =
+        leasehold::fence::file::claim(alice.join("data"), leasehold::FencingToken::MAX).unwrap();
     for path in [
         ".local",
         ".local/state",

@@ -43,7 +43,7 @@ mod caller;
 
 /// The script, for any language: its head says what goes in and what comes out. On a cluster, pass
 /// `fence:{NAME}:{moving}` as a second key, so that the script does not run while its slot moves.
-pub const SCRIPT: &str = include_str!("admit.lua");
+pub const SCRIPT: &str = super::REDIS_SCRIPT;
 
 /// Lua in Redis unpacks fewer than 8000 values.
 const MAX_WORDS: usize = 7900;
@@ -95,6 +95,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Fence for Redis<C> {
 
 /// A claimed resource. [`Claim`]'s content is the value of the key named like it.
 #[derive(Clone, Debug)]
+#[must_use = "only reads and writes through the claim are fenced"]
 pub struct Claimed<C> {
     connection: C,
     resource: String,

@@ -8,7 +8,17 @@ use std::time::Duration;
 
 use leasehold_core::FencingToken;
 
-use super::{Error, Result};
+#[doc(hidden)] // public only for the packages, which run the claim on their users' connections
+pub use self::{
+    claim::{Hints, IdleTimeout, Request},
+    dialect::Dialect,
+    steps::{Row, Statement, Steps, Stop, Value},
+};
+use super::{Error, Pass, Result};
+
+mod claim;
+mod dialect;
+mod steps;
 
 /// What one database needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,20 +44,23 @@ pub struct Statements {
 
 impl Statements {
     /// Begins a transaction that the server ends when it hears nothing for `idle_timeout`, which
-    /// [`Pass::idle_timeout`](super::Pass::idle_timeout) gives. SQLite has no server that could.
+    /// [`Pass::idle_timeout`] gives. SQLite has no server that could.
     #[must_use]
     pub fn begin(&self, idle_timeout: Option<Duration>) -> String {
         let begin = self.begin;
         match (self.limit, idle_timeout) {
             (Some((limit, unit)), Some(timeout)) => {
-                // PostgreSQL takes no more.
-                let millis = timeout.as_nanos().div_ceil(1_000_000).min(i32::MAX as u128);
-                let span = millis.div_ceil(unit.into());
+                let span = millis(timeout).div_ceil(unit.into());
                 format!("{begin}; {limit} = {span}")
             }
             _ => begin.to_owned(),
         }
     }
+}
+
+/// An idle timeout in milliseconds, up to the most that PostgreSQL takes.
+fn millis(timeout: Duration) -> u128 {
+    timeout.as_nanos().div_ceil(1_000_000).min(i32::MAX as u128)
 }
 
 /// PostgreSQL.
@@ -71,26 +84,6 @@ RETURNING fence",
     claim_answers: true,
     seen: "SELECT fence FROM fences WHERE resource = $1",
 };
-
-/// Each returns a row if the server can run [`concurrent_postgres_table`]. Compatible databases may
-/// refuse that block, which would abort the caller's transaction, and may lack the second's catalog.
-#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
-pub(super) const HAS_PLPGSQL: [&str; 2] = [
-    "SELECT 1 WHERE version() LIKE 'PostgreSQL %compiled by%'",
-    "SELECT 1 FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')",
-];
-
-/// `IF NOT EXISTS` fails if another transaction commits the table meanwhile. This block keeps the
-/// caller's transaction usable, and its second attempt reports a conflict that was not that race.
-#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
-pub(super) fn concurrent_postgres_table() -> String {
-    let table = POSTGRES.table;
-    format!(
-        "DO 'BEGIN {table}; \
-         EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN {table}; \
-         END'"
-    )
-}
 
 /// SQLite 3.35 or newer.
 pub const SQLITE: Statements = Statements {
@@ -130,6 +123,30 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))",
     claim_answers: false,
     seen: "SELECT fence FROM fences WHERE resource = ? FOR UPDATE",
 };
+
+/// The steps of a claim in a transaction that a fence of this library has just begun.
+#[allow(dead_code)] // unless a database's feature is on
+pub(super) fn claim(dialect: Dialect, resource: &str, pass: &Pass) -> Steps {
+    let request = Request {
+        dialect,
+        tokens: [(resource.into(), pass.fencing_token())].into(),
+        idle_timeout: pass.idle_limit(),
+        is_fresh: true,
+        check_isolation: false,
+        hints: &Hints {
+            create_table: "prepare()",
+            begin: "",
+            skip_isolation_check: "",
+        },
+    };
+    request.steps()
+}
+
+/// The row of a statement that has returned this number.
+#[allow(dead_code)] // unless a database's feature is on
+pub(super) fn row(number: i64) -> Row {
+    vec![Some(number.to_string())]
+}
 
 /// How often a claim begins again when the database has ended it for another's sake.
 #[allow(dead_code)] // unless a database's feature is on
@@ -176,8 +193,7 @@ pub fn check_claim(resource: &str, shown: FencingToken, kept: Option<i64>) -> Re
         Some(seen) if seen == shown => Ok(()),
         _ => {
             let found = kept.map_or("no row".into(), |kept| kept.to_string());
-            let hint =
-                "does a trigger or a row policy stop it, or is the name too long for the column?";
+            let hint = "check its column types, triggers and row policies, and that the name is not too long";
             Err(Error::invalid(
                 format!("table \"fences\" has {found} for {resource:?} after a claim with {shown}"),
                 hint,
