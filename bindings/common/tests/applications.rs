@@ -5,33 +5,13 @@
 
 use std::{env, process::Command};
 
-use leasehold::fence::sql::{MYSQL, POSTGRES, SQLITE};
 use leasehold_testkit::servers::{
     MariadbServer, Port, PostgresServer, RedisCluster, RedisServer, require,
 };
-use serde_json::{Value, json};
 
 use self::support::{node, python, run};
 
 mod support;
-
-#[test]
-fn python_and_node_have_the_statements_of_the_library() {
-    const PYTHON: &str = "import json; from leasehold._fence_sql import *\n\
-        print(json.dumps([POSTGRES, MYSQL, SQLITE]))";
-    const NODE: &str = "const { postgres, mysql, sqlite } = require('leasehold/fence').statements;\
-        JSON.stringify([postgres, mysql, sqlite].map(Object.values))";
-    let printed = |command: &mut Command| -> Value {
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        serde_json::from_slice(&output.stdout).unwrap()
-    };
-    let expected = [POSTGRES, MYSQL, SQLITE].map(|it| [it.table, it.claim, it.seen]);
-    assert_eq!(printed(python().args(["-c", PYTHON])), json!(expected));
-    // Some SQLite drivers of Node.js cannot bind an array to numbered placeholders.
-    let expected = expected.map(|all| all.map(|it| it.replace("?1", "?").replace("?2", "?")));
-    assert_eq!(printed(node().args(["-p", NODE])), json!(expected));
-}
 
 #[test]
 fn python_and_node_claim_on_postgres() {

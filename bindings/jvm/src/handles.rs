@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use leasehold_bindings::{Call, Client, Feed, Guard};
+use leasehold_bindings::{Call, Client, Feed, Guard, Steps};
 
 pub(crate) type Handle = i64;
 
@@ -19,6 +19,7 @@ pub(crate) enum Object {
     Client(Arc<Client>),
     Feed(Arc<Feed>),
     Guard(Arc<Guard>),
+    Steps(Arc<Steps>),
 }
 
 static OBJECTS: Mutex<BTreeMap<Handle, Object>> = Mutex::new(BTreeMap::new());

@@ -9,7 +9,7 @@ use std::{
 };
 
 use leasehold_bindings::{
-    Call, Client, Ending, Failure, Feed, Guard, Host, Language, Lock, Output,
+    Call, Client, Ending, Failure, Feed, Guard, Host, Language, Lock, Output, Steps,
 };
 use serde_json::json;
 
@@ -39,6 +39,7 @@ pub(crate) fn perform(handle: Handle, request: &[u8]) -> Reply {
         Some(Object::Client(client)) => on_client(&client, &request),
         Some(Object::Feed(feed)) => on_feed(&feed, &request),
         Some(Object::Guard(guard)) => on_guard(&guard, &request),
+        Some(Object::Steps(steps)) => on_steps(&steps, &request),
     }
 }
 
@@ -51,6 +52,11 @@ fn on_library(request: &[&str]) -> Reply {
             let connect = || host.connect(url.first().copied(), options, &environment());
             added(Object::Client(on_own_stack(connect)?))
         }
+        ["claim", request, options] => {
+            let steps = Steps::claim(Language::Java, request, options)?;
+            added(Object::Steps(Arc::new(steps)))
+        }
+        ["createTable", dialect] => added(Object::Steps(Arc::new(Steps::create_table(dialect)?))),
         ["logs"] => feed(host.logs()),
         ["handles"] => Ok(Some(handles::count().to_string())),
         ["stop"] => {
@@ -161,6 +167,13 @@ fn on_feed(feed: &Feed, request: &[&str]) -> Reply {
         _ => return unknown(),
     }
     Ok(None)
+}
+
+fn on_steps(steps: &Steps, request: &[&str]) -> Reply {
+    match *request {
+        ["next", outcome] => Ok(Some(steps.next(outcome)?)),
+        _ => unknown(),
+    }
 }
 
 /// Runs `work` on a new thread. Native code can count on only 80 KiB of a Java thread's stack, and

@@ -7,6 +7,10 @@ export interface Host {
   connect(url: string | null, options: string, environment: string): Client
   /** The option `name` among `options`, in milliseconds. The name is in snake case. */
   duration(name: string, options: string): number
+  /** Takes a `ClaimRequest`, and validates the user's `checkIsolation` and `idleTimeout`. */
+  claim(request: string, options: string): Steps
+  createTable(dialect: string): Steps
+  redisScript(): string
   /** Like `Client.events`, it returns a feed to the first caller only. */
   logs(): Feed | null
   /** A brief wait for the debug log, if it has a backlog. */
@@ -79,6 +83,39 @@ export interface Feed {
   /** Answers a request with the password, or with the callback's error. */
   answer(succeeded: boolean, text: string): void
 }
+
+export type ClaimRequest = {
+  dialect: 'postgres' | 'mysql' | 'sqlite'
+  tokens: [name: string, token: number][]
+  /** The guard's TTL, which gives the default idle timeout. */
+  ttl: number | null
+  /** The package has just begun the transaction, so it needs no check. */
+  isFresh?: boolean
+}
+
+/** The statements of a claim, or those that create its table. */
+export interface Steps {
+  /**
+   * Takes an `Outcome`, at first without a row, and returns a `Step`. A refusal with the code `stale`
+   * also has `lock`, `fencing_token` and `seen`.
+   */
+  next(outcome: string): string
+}
+
+export type Outcome = {
+  /** The values of the statement's first row, as text. */
+  row?: (string | null)[] | null
+  /** The codes and messages of the statement's error and of its causes. */
+  error?: string
+  /** Whether the next statement runs in a transaction, if the driver knows. */
+  inTransaction?: boolean | null
+}
+
+/** A statement to run, the end, or the end with the last statement's error. */
+export type Step =
+  | [sql: string, values: (string | number | { bytes: string })[]]
+  | 'done'
+  | 'rethrow'
 
 export const addon = load()
 

@@ -54,6 +54,23 @@ impl Host {
     }
 
     #[napi(catch_unwind)]
+    pub fn claim(&self, request: String, options: String) -> Result<Steps> {
+        let steps = common::Steps::claim(Language::JavaScript, &request, &options);
+        steps.map(Steps).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn create_table(&self, dialect: String) -> Result<Steps> {
+        let steps = common::Steps::create_table(&dialect);
+        steps.map(Steps).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub const fn redis_script(&self) -> &'static str {
+        common::REDIS_SCRIPT
+    }
+
+    #[napi(catch_unwind)]
     pub fn logs(&self) -> Option<Feed> {
         self.0.logs().map(|it| Feed(it, Arc::clone(&self.1)))
     }
@@ -294,5 +311,16 @@ impl Feed {
     #[napi(catch_unwind)]
     pub fn answer(&self, succeeded: bool, text: String) {
         self.0.answer(succeeded, text);
+    }
+}
+
+#[napi]
+pub struct Steps(common::Steps);
+
+#[napi]
+impl Steps {
+    #[napi(catch_unwind)]
+    pub fn next(&self, outcome: String) -> Result<String> {
+        self.0.next(&outcome).map_err(throw)
     }
 }

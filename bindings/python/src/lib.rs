@@ -30,9 +30,12 @@ static HOST: Host = Host::new(Language::Python);
 mod _native {
     #[pymodule_export]
     use super::{
-        Call, Client, Failure, Feed, Guard, Lock, Port, after_fork, before_fork, close_all,
-        connect, duration, flush_logs, logs, port,
+        Call, Client, Failure, Feed, Guard, Lock, Port, Steps, after_fork, before_fork, claim,
+        close_all, connect, create_table, flush_logs, logs, port,
     };
+
+    #[pymodule_export]
+    const REDIS_SCRIPT: &str = leasehold_bindings::REDIS_SCRIPT;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -44,8 +47,14 @@ fn connect(url: Option<&str>, options: &str, environment: &str) -> Outcome<Clien
 }
 
 #[pyfunction]
-fn duration(name: &str, options: &str) -> Outcome<f64> {
-    HOST.duration(name, options).into()
+fn claim(request: &str, options: &str) -> Outcome<Steps> {
+    let steps = common::Steps::claim(Language::Python, request, options);
+    steps.map(Steps).into()
+}
+
+#[pyfunction]
+fn create_table(dialect: &str) -> Outcome<Steps> {
+    common::Steps::create_table(dialect).map(Steps).into()
 }
 
 #[pyfunction]
@@ -310,5 +319,15 @@ impl Feed {
 
     fn answer(&self, succeeded: bool, text: String) {
         self.0.answer(succeeded, text);
+    }
+}
+
+#[pyclass(frozen)]
+struct Steps(common::Steps);
+
+#[pymethods]
+impl Steps {
+    fn next(&self, outcome: &str) -> Outcome<String> {
+        self.0.next(outcome).into()
     }
 }

@@ -190,6 +190,21 @@ class OnPostgres(EveryDriver):
                 self.assertEqual(db.sql(show), [expected])
                 db.commit()
 
+    def test_only_the_option_loosens_the_idle_timeout_of_the_database(self):
+        db, setting = self.open(), "idle_in_transaction_session_timeout"
+        with self.locks.lock("a") as guard:
+            for own, idle_timeout, expected in [
+                ("90500ms", None, "90500ms"),
+                ("2min", None, "2min"),
+                ("2min", "1h", "1h"),
+                ("1d", None, "15min"),
+            ]:
+                db.sql(f"SET {setting} = '{own}'")
+                db.claim(guard, idle_timeout=idle_timeout)
+                self.assertEqual(db.sql(f"SHOW {setting}"), [expected])
+                db.commit()
+                self.assertEqual(db.sql(f"SHOW {setting}"), [own])
+
     def test_a_stale_claim_keeps_its_transaction_from_committing(self) -> None:
         db = self.open()
         db.claim({"a": 2})

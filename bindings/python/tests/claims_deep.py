@@ -345,8 +345,52 @@ class MysqlPymysql(EveryDriver, Database):
                 self.assertEqual(self.balance(early), self.balance())
             early.rollback()
 
+    def begin_as_an_orm(self):
+        """The level is that of one transaction, which the server does not report."""
+        db = self.open(autocommit=True)
+        db.sql("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        db.sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        db.sql("BEGIN")
+        return db
+
+    def test_an_outdated_snapshot_is_refused_whatever_the_level_of_the_session(self):
+        other = self.open()
+        for token in (2, 4):  # the snapshot lacks the mark's row, and then its value
+            early, late = (self.begin_as_an_orm() for _ in range(2))
+            self.assertEqual(self.balance(early), self.balance(late))
+            self.deposit(other, {"b": token})
+            other.commit()
+            with self.refused('REPEATABLE READ.*"b"', "READ COMMITTED"):
+                early.claim({"a": 9, "b": token + 1})
+            early.rollback()
+            self.assertRaises(Stale, late.claim, {"b": token - 1})
+            late.rollback()
+
+    def test_a_current_snapshot_passes_and_first_claims_do_not_block_each_other(self):
+        both = [self.begin_as_an_orm() for _ in range(2)]
+        for db, name in zip(both, "ab", strict=True):
+            self.balance(db)
+            db.sql("SET innodb_lock_wait_timeout = 1")
+            db.claim({name: 1})
+            db.claim({name: 2})
+        for db in both:
+            db.commit()
+        self.assertEqual(self.marks(), [2, 2])
+
+    def test_the_check_of_the_snapshot_follows_the_wait_for_every_name(self):
+        first, second = self.open(), self.begin_as_an_orm()
+        self.deposit(first, {"b": 1})
+        waiting = "SELECT id FROM information_schema.processlist WHERE info LIKE 'INSERT%''b''%'"
+        with ThreadPoolExecutor() as pool:
+            deposit = pool.submit(self.deposit, second, {"a": 2, "b": 2})
+            until(lambda: self.admin.sql(waiting))
+            first.commit()
+            deposit.result()
+        second.commit()
+        self.assertEqual(self.balance(), 2)
+
     def test_a_claim_takes_the_documented_statements(self):
-        for level, statements in (("READ COMMITTED", 3), ("REPEATABLE READ", 4)):
+        for level, statements in (("READ COMMITTED", 5), ("REPEATABLE READ", 4)):
             db, status = self.open(), "SHOW SESSION STATUS LIKE 'Questions'"
             db.sql(f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
             before = int(db.sql(status)[1])

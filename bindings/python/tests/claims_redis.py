@@ -14,7 +14,7 @@ import redis.asyncio
 
 import leasehold
 from leasehold import Invalid
-from leasehold._admit import ADMIT
+from leasehold._fence_redis import ADMIT
 from leasehold.fence import Stale, claim, claim_redis, claim_redis_async
 from support import REDIS
 
@@ -182,10 +182,6 @@ class AnyClient(unittest.TestCase):
 
         with mock.patch.object(self.client, "evalsha", prefixed):
             self.assertRaisesRegex(Invalid, "key prefix", claim_redis, self.client, {"a": 1})
-
-    def test_the_script_is_that_of_the_library(self) -> None:
-        script = Path("../../crates/leasehold/src/fence/redis/admit.lua")
-        self.assertEqual(ADMIT, script.read_bytes())
 
     def test_the_sample_of_the_manual_runs(self) -> None:
         page = Path("../../docs/fencing-redis.md").read_text("utf-8")

@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any
 
 from ._errors import Invalid
-from ._fence_sql import MYSQL, POSTGRES, SQLITE, Dialect, Plan, Row, with_hint
+from ._fence_sql import Plan, Row, with_hint
 
-_DIALECTS = {"postgresql": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL, "sqlite": SQLITE}
+_DIALECTS = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
 
 _DJANGO = (
     "django.db.backends.base.base.BaseDatabaseWrapper",
@@ -107,7 +107,7 @@ def _run_and_reload(session: Any, plan: Plan) -> None:
 
 
 async def _drive_async(connection: Any, plan: Plan, execute: Callable[..., Awaitable[Row]]) -> None:
-    steps = plan(POSTGRES, partial(_in_transaction, connection))
+    steps = plan("postgres", partial(_in_transaction, connection))
     with suppress(StopIteration):
         statement = next(steps)
         while True:
@@ -119,20 +119,20 @@ async def _drive_async(connection: Any, plan: Plan, execute: Callable[..., Await
                 statement = steps.send(row)
 
 
-def _driver(connection: Any) -> tuple[Dialect, Callable[..., Row]] | None:
+def _driver(connection: Any) -> tuple[str, Callable[..., Row]] | None:
     if _is(connection, "sqlalchemy.engine.Connection"):
         return _dialect(connection.dialect.name), partial(_execute_sqlalchemy, connection)
     if _is(connection, *_DJANGO):
         return _dialect(connection.vendor), partial(_execute, connection.cursor, "%s")
     if _is(connection, "psycopg.Connection"):
         cursor = partial(connection.cursor, row_factory=sys.modules["psycopg.rows"].tuple_row)
-        return POSTGRES, partial(_execute, cursor, "%s")
+        return "postgres", partial(_execute, cursor, "%s")
     if _is(connection, "psycopg2.extensions.connection"):
-        return POSTGRES, partial(_execute, connection.cursor, "%s")
+        return "postgres", partial(_execute, connection.cursor, "%s")
     if _is(connection, *_MYSQL):
-        return MYSQL, partial(_execute, connection.cursor, "%s")
+        return "mysql", partial(_execute, connection.cursor, "%s")
     if _is(connection, "sqlite3.Connection"):
-        return SQLITE, partial(_execute, partial(_sqlite_cursor, connection), "?")
+        return "sqlite", partial(_execute, partial(_sqlite_cursor, connection), "?")
     return None
 
 
@@ -196,14 +196,14 @@ async def _execute_psycopg_async(connection: Any, sql: str, values: tuple[object
 def _with_placeholders(sql: str, mark: str) -> str:
     """Every statement uses its parameters once and in order."""
     positions = itertools.count()
-    return re.sub(r"\$\d|\?\d?", lambda _: mark.format(next(positions)), sql)
+    return re.sub(r"\$\d|\?", lambda _: mark.format(next(positions)), sql)
 
 
 def _row(row: Any) -> Row:
     return None if row is None else tuple(row.values() if isinstance(row, Mapping) else row)
 
 
-def _dialect(name: str) -> Dialect:
+def _dialect(name: str) -> str:
     if name not in _DIALECTS:
         raise with_hint(
             Invalid(f"there are no fencing statements for {name}"),

@@ -6,13 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from ._admit import ADMIT
+from . import _native
 from ._errors import Invalid
 from ._fence_sql import stale, with_hint
 
 Word = str | bytes | bytearray | memoryview | int | float  # `isinstance` refuses a `type` alias
 type Command = Sequence[Word]
 
+ADMIT = _native.REDIS_SCRIPT.encode()
 _SHA = hashlib.sha1(ADMIT, usedforsecurity=False).hexdigest()
 
 # Lua in Redis unpacks fewer than 8000 values.

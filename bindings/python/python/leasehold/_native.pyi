@@ -3,6 +3,7 @@
 from typing import Any, final
 
 __all__ = [
+    "REDIS_SCRIPT",
     "VERSION",
     "Call",
     "Client",
@@ -11,16 +12,19 @@ __all__ = [
     "Guard",
     "Lock",
     "Port",
+    "Steps",
     "after_fork",
     "before_fork",
+    "claim",
     "close_all",
     "connect",
-    "duration",
+    "create_table",
     "flush_logs",
     "logs",
     "port",
 ]
 
+REDIS_SCRIPT: str
 VERSION: str
 
 def before_fork() -> None: ...
@@ -28,7 +32,8 @@ def after_fork() -> None: ...
 def close_all() -> None: ...
 def flush_logs() -> Call | None: ...
 def port() -> Port: ...
-def duration(name: str, options: str) -> float | Failure: ...
+def claim(request: str, options: str) -> Steps | Failure: ...
+def create_table(dialect: str) -> Steps | Failure: ...
 def connect(url: str | None, options: str, environment: str) -> Client | Failure: ...
 
 # Like `Client.events`, it returns a feed to the first caller in each process.
@@ -105,3 +110,7 @@ class Guard:
 class Feed:
     def read(self) -> Call: ...
     def answer(self, succeeded: bool, text: str) -> None: ...
+
+@final
+class Steps:
+    def next(self, outcome: str) -> str | Failure: ...

@@ -4,13 +4,11 @@ Call `claim` in a SQL transaction, or `claim_redis`, before you read anything. T
 the script are those of `leasehold fence`, so programs in other languages fence each other too.
 """
 
-import math
 from collections.abc import Mapping
 from functools import partial
 
 from . import _fence_sql as sql
-from . import _native
-from ._errors import Invalid, checked
+from ._errors import Invalid
 from ._fence_drivers import run, run_async
 from ._fence_redis import AsyncRedisClaim, RedisClaim
 from ._fence_sql import Stale
@@ -29,8 +27,6 @@ __all__ = [
     "create_table_async",
 ]
 
-_IDLE_TIMEOUT = 15 * 60
-
 
 def claim(
     connection: object,
@@ -47,7 +43,8 @@ def claim(
         guard: A guard, all of whose names are claimed, or a fencing token for each resource.
         check_isolation: If False, you guarantee that a MySQL transaction has read nothing yet.
         idle_timeout: How long the transaction may send nothing before PostgreSQL ends it; 0 sets
-            no timeout. With a guard, the default is 15 minutes or its TTL, whichever is longer.
+            no timeout. With a guard, the default is 15 minutes or its TTL, whichever is longer,
+            unless the database has a stricter setting.
 
     Raises:
         Stale: A later holder has claimed the resource. Let it roll the transaction back.
@@ -120,15 +117,10 @@ async def claim_redis_async(client: object, guard: Guard | Mapping[str, int]) ->
 
 
 def _plan(guard: object, check_isolation: bool, idle_timeout: Duration | None) -> sql.Plan:
-    if not isinstance(check_isolation, bool):
-        raise TypeError(f"check_isolation must be a bool, not {type(check_isolation).__name__}")
-    tokens = _tokens(guard)
-    if idle_timeout is not None:
-        seconds = checked(_native.duration("idle_timeout", encode({"idle_timeout": idle_timeout})))
-    else:
-        seconds = max(guard.ttl, _IDLE_TIMEOUT) if isinstance(guard, Guard) else 0
-    idle_ms = min(math.ceil(seconds * 1000), 2**31 - 1)  # PostgreSQL takes no more
-    return partial(sql.claim, tokens=tokens, idle_ms=idle_ms, check_isolation=check_isolation)
+    ttl = guard.ttl * 1000 if isinstance(guard, Guard) else None
+    request: dict[str, object] = {"tokens": list(_tokens(guard).items()), "ttl": ttl}
+    options = encode({"check_isolation": check_isolation, "idle_timeout": idle_timeout})
+    return partial(sql.claim, request=request, options=options)
 
 
 def _check(guard: object) -> None:

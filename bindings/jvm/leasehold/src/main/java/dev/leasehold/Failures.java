@@ -2,6 +2,7 @@ package dev.leasehold;
 
 import dev.leasehold.LeaseholdException.Code;
 import dev.leasehold.LeaseholdException.Details;
+import dev.leasehold.jdbc.StaleTokenException;
 import org.jspecify.annotations.Nullable;
 
 /** Turns the native library's failures into exceptions. */
@@ -9,8 +10,13 @@ final class Failures {
   private Failures() {}
 
   static LeaseholdException toException(Json failure) {
-    // In Java, the only wrong type is an option that this type of lock does not have.
     Json word = failure.get("code");
+    if (word.text().equals("stale")) {
+      long token = failure.get("fencing_token").number();
+      return new StaleTokenException(
+          failure.get("lock").text(), token, failure.get("seen").number());
+    }
+    // In Java, the only wrong type is an option that this type of lock does not have.
     Code code = word.text().equals("type") ? Code.INVALID : word.constant(Code.class);
     var details =
         new Details(

@@ -1,12 +1,9 @@
 package dev.leasehold.jdbc;
 
-import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
 import java.time.Duration;
-import java.util.Collections;
-import java.util.List;
-import java.util.Optional;
-import org.jspecify.annotations.Nullable;
+import java.util.HashMap;
+import java.util.Map;
 
 /** Changes what {@link Fences#claim} does. */
 public final class ClaimOption {
@@ -14,17 +11,17 @@ public final class ClaimOption {
    * Accepts a MySQL transaction that has begun under REPEATABLE READ. You guarantee that it has
    * read nothing yet.
    */
-  public static final ClaimOption SKIP_ISOLATION_CHECK = new ClaimOption(null);
-
-  private static final Duration DEFAULT_IDLE_TIMEOUT = Duration.ofMinutes(15);
+  public static final ClaimOption SKIP_ISOLATION_CHECK = new ClaimOption("checkIsolation", false);
 
   /** PostgreSQL counts it in milliseconds, with 31 bits. */
   private static final Duration MAX_IDLE_TIMEOUT = Duration.ofDays(24);
 
-  private final @Nullable Duration idleTimeout;
+  private final String name;
+  private final Object value;
 
-  private ClaimOption(@Nullable Duration idleTimeout) {
-    this.idleTimeout = idleTimeout;
+  private ClaimOption(String name, Object value) {
+    this.name = name;
+    this.value = value;
   }
 
   /**
@@ -39,17 +36,15 @@ public final class ClaimOption {
           "the idle timeout must be between 1 ms and 24 days, not " + timeout,
           "give the longest pause between two statements of the transaction");
     }
-    return new ClaimOption(timeout);
+    return new ClaimOption("idleTimeout", timeout);
   }
 
-  /** The last idle timeout among {@code options}. */
-  static Optional<Duration> idleTimeoutOf(List<ClaimOption> options) {
-    return options.stream()
-        .flatMap(it -> Optional.ofNullable(it.idleTimeout).stream())
-        .reduce((first, last) -> last);
-  }
-
-  static Duration defaultIdleTimeout(Guard guard) {
-    return Collections.max(List.of(DEFAULT_IDLE_TIMEOUT, guard.ttl()));
+  /** The options as the native library takes them. The last of each kind counts. */
+  static Map<String, Object> byName(ClaimOption... options) {
+    Map<String, Object> values = new HashMap<>();
+    for (ClaimOption it : options) {
+      values.put(it.name, it.value);
+    }
+    return values;
   }
 }

@@ -41,6 +41,16 @@ class MysqlTest extends EveryDatabase {
   }
 
   @Test
+  void anOutdatedSnapshotIsRefusedIfOnlyTheTransactionHasRepeatableRead() throws Exception {
+    Connection early = open();
+    sql(early, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    sql(early, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ");
+    balance(early);
+    depositElsewhere();
+    refused(() -> Fences.claim(early, Map.of("a", 2L)), "REPEATABLE READ", "READ COMMITTED");
+  }
+
+  @Test
   void aClaimThatWaitedTakesItsSnapshotAfterwards() throws Exception {
     Connection first = open();
     Connection second = open();
@@ -59,7 +69,7 @@ class MysqlTest extends EveryDatabase {
   }
 
   @ParameterizedTest
-  @CsvSource({"READ COMMITTED, 3", "REPEATABLE READ, 4"})
+  @CsvSource({"READ COMMITTED, 5", "REPEATABLE READ, 4"})
   void aClaimTakesTheDocumentedStatements(String level, long expected) throws Exception {
     // Otherwise Connector/J asks MySQL before each write whether the session is read-only.
     Connection db = open(url() + "&useLocalSessionState=true");

@@ -86,6 +86,10 @@ class PostgresTest extends EveryDatabase {
       assertThat(sql(db, timeout)).containsExactly(0L);
       Fences.claim(db, guard.fencingTokens(), ClaimOption.idleTimeout(Duration.ofDays(24)));
       assertThat(sql(db, timeout)).containsExactly(Duration.ofDays(24).toMillis());
+      db.commit();
+      sql(db, "SET idle_in_transaction_session_timeout = '5min'");
+      Fences.claim(db, guard);
+      assertThat(sql(db, timeout)).as("the database's is stricter").containsExactly(300_000L);
     }
     for (Duration it : List.of(Duration.ZERO, Duration.ofSeconds(-1), Duration.ofDays(25))) {
       refused(() -> ClaimOption.idleTimeout(it), "idle timeout", "longest pause");

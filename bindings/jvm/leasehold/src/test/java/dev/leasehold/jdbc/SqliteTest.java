@@ -1,11 +1,9 @@
 package dev.leasehold.jdbc;
 
-import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dev.leasehold.UnsupportedFeatureException;
 import java.lang.reflect.Proxy;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DatabaseMetaData;
@@ -61,19 +59,6 @@ class SqliteTest extends EveryDatabase {
     assertThatThrownBy(() -> Fences.claim(oracle, Map.of("a", 1L)))
         .isInstanceOf(UnsupportedFeatureException.class)
         .hasMessageContaining("not Oracle");
-  }
-
-  @Test
-  void theStatementsAreThoseOfTheRustLibrary() throws Exception {
-    String rust =
-        Files.readString(Path.of("../../../crates/leasehold/src/fence/sql.rs"))
-            .replace("\"\\\n", "\"")
-            .replaceAll("[$?][12]", "?");
-    for (Dialect it : List.of(Dialect.POSTGRES, Dialect.MYSQL, Dialect.SQLITE)) {
-      assertThat(rust)
-          .contains(
-              "table: \"" + it.table() + '"', "claim: \"" + it.claim() + '"', it.seen() + '"');
-    }
   }
 
   private static <T> T answering(Class<T> type, Object answer) {
