@@ -1,6 +1,6 @@
 //! What happened between two looks, as far as they show it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use leasehold::{FencingToken, Holder, HolderKind, JobRecord, JobRun, Status, Waiting};
 
@@ -8,6 +8,14 @@ use crate::{
     records::{self, State},
     time::Instant,
 };
+
+/// A lease counts as expired only if it was still seen with at most this much time left. One that
+/// was last seen earlier may as well have been released.
+const LAST_MOMENT: Duration = Duration::from_millis(250);
+
+/// How long before its end an unrenewed lease is read again. The first read has time to be late, and
+/// the second leaves little time for a release that nobody sees.
+const FINAL_READS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(50)];
 
 /// Something that happened to a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +42,7 @@ pub(crate) enum What {
     Acquired,
     /// Its holder has it no more. A poll cannot tell a release from a loss, as in a restart of the store.
     Released,
-    /// Its holder did not renew it in time.
+    /// Its holder did not renew it, and was seen to have it until its time was up.
     Expired,
     /// Somebody waits for it.
     Waits,
@@ -131,20 +139,21 @@ struct Held {
     stays_until: Option<Instant>,
 }
 
-/// Compares `locks`, as they were `now`, with those of the last look.
+/// Compares `locks`, which were read at some time during `poll`, with those of the last look.
 pub(super) fn compare(
     mut last: BTreeMap<String, Seen>,
     locks: &[Status],
     jobs: &[JobRecord],
-    now: Instant,
+    poll: Range<Instant>,
 ) -> (BTreeMap<String, Seen>, Vec<Change>) {
+    let now = poll.end;
     let mut changes = Vec::new();
     let mut seen = BTreeMap::new();
     let nothing = Seen::default();
     for lock in locks {
         let before = last.remove(&lock.name).unwrap_or_default();
         let job = records::find(jobs, &lock.name);
-        let after = Seen::new(lock, job, &before, now);
+        let after = Seen::new(lock, job, &before, poll.start);
         before.until(&after, &lock.name, job, now, &mut changes);
         seen.insert(lock.name.clone(), after);
     }
@@ -169,8 +178,7 @@ impl Seen {
                     .then(|| now.after(left.saturating_sub(margin))),
                 who: holder.to_string(),
                 at: now,
-                // A minimum hold ends by itself, and nothing is lost by it.
-                left: holder.remaining.filter(|_| holder.kind != HolderKind::Kept),
+                left: lease_left(holder),
                 longest: longest.unwrap_or_default().max(left),
             };
             (holder.value.clone(), held)
@@ -179,6 +187,31 @@ impl Seen {
         Self {
             holders: ByOwner::new(lock.holders.iter().map(holder)),
             waiters: ByOwner::new(lock.waiters.iter().map(waiter)),
+        }
+    }
+
+    /// When to read this lock between two polls, to tell an expiry from a late release. Each range
+    /// ends with the lease.
+    pub(super) fn final_reads(&self) -> impl Iterator<Item = Range<Instant>> {
+        let holders = self.holders.0.iter().map(|(_, held)| held);
+        holders.flat_map(|held| {
+            let margins = FINAL_READS.into_iter();
+            margins.filter_map(|margin| {
+                let left = held.left_unrenewed()?;
+                Some(held.at.after(left.checked_sub(margin)?)..held.at.after(left))
+            })
+        })
+    }
+
+    /// Notes how much time the `holders` had left during a final `read`. Other changes are left
+    /// for the next poll to find.
+    pub(super) fn note_time_left(&mut self, holders: &[Holder], read: Range<Instant>) {
+        for (owner, held) in &mut self.holders.0 {
+            match holders.iter().find(|holder| holder.value == *owner) {
+                Some(holder) => (held.at, held.left) = (read.start, lease_left(holder)),
+                None if held.ran_out(read.end) => {}
+                None => held.left = None,
+            }
         }
     }
 
@@ -249,12 +282,22 @@ impl Held {
             || is_free && last.is_some() && self.stays_until.is_some_and(|until| now < until)
     }
 
-    /// Whether its time was up. Holders renew after a third of it: one that had less than half left
-    /// at the last look had stopped to.
+    /// Whether it was seen until its time was up, and that was by `now`.
     fn ran_out(&self, now: Instant) -> bool {
-        let is_over = |left: Duration| left < self.longest / 2 && self.at.after(left) <= now;
-        self.left.is_some_and(is_over)
+        let is_over = |left: Duration| left <= LAST_MOMENT && self.at.after(left) <= now;
+        self.left_unrenewed().is_some_and(is_over)
     }
+
+    /// The time left, if nobody renews the lease. Holders renew after a third of it, so one with
+    /// less than half left has stopped.
+    fn left_unrenewed(&self) -> Option<Duration> {
+        self.left.filter(|&left| left < self.longest / 2)
+    }
+}
+
+/// The time left of a lease. A minimum hold is none: it ends by itself, and nothing is lost by that.
+fn lease_left(holder: &Holder) -> Option<Duration> {
+    holder.remaining.filter(|_| holder.kind != HolderKind::Kept)
 }
 
 #[cfg(test)]
@@ -263,39 +306,40 @@ mod tests {
 
     use super::*;
 
-    fn second(number: u64) -> Instant {
-        Instant::ORIGIN.after(Duration::from_secs(number))
+    fn instant(millis: u64) -> Range<Instant> {
+        let at = Instant::ORIGIN.after(Duration::from_millis(millis));
+        at..at
     }
 
-    /// What happens to a lock of which the looks show that its holder has this many seconds left;
-    /// `None`: nobody holds it.
-    fn happens(looks: &[Option<u64>]) -> Vec<What> {
-        let mut last = BTreeMap::new();
-        let mut all = Vec::new();
-        for (at, left) in (0..).zip(looks) {
-            let foreign = |left: &u64| {
-                let left = Some(Duration::from_secs(*left));
-                Holder::foreign(HolderKind::Foreign, "x".into(), left)
-            };
-            let holders: Vec<Holder> = left.iter().map(foreign).collect();
-            let locks = match &holders[..] {
-                [] => vec![],
-                _ => vec![Status::new("j".into(), holders, vec![])],
-            };
-            let (next, changes) = compare(last, &locks, &[], second(at));
-            last = next;
-            all.extend(changes.iter().map(|it| it.what));
+    /// How a lease of 5 s ends that a poll sees with 1 s left, and the next one no more. Between
+    /// them, the first final reads show these milliseconds left; `None`: nobody holds it.
+    fn ending(reads: &[Option<u64>]) -> What {
+        let holders = |left: Option<u64>| {
+            let holder = |left| Holder::foreign(HolderKind::Foreign, "x".into(), Some(left));
+            Vec::from_iter(left.map(Duration::from_millis).map(holder))
+        };
+        let mut last: BTreeMap<String, Seen> = BTreeMap::new();
+        for (at, left) in [(0, 5000), (4000, 1000)] {
+            assert!(last.values().flat_map(Seen::final_reads).next().is_none());
+            let lock = Status::new("j".into(), holders(Some(left)), vec![]);
+            last = compare(last, &[lock], &[], instant(at)).0;
         }
-        all
+        let seen = last.get_mut("j").unwrap();
+        let times = Vec::from_iter(seen.final_reads().map(|read| read.start));
+        for (at, left) in times.into_iter().zip(reads) {
+            seen.note_time_left(&holders(*left), at..at);
+        }
+        compare(last, &[], &[], instant(5000)).1[0].what
     }
 
     #[test]
-    fn a_lease_that_nobody_renewed_is_told_from_one_that_was_released() {
-        use What::{Acquired, Expired, Released};
-        assert_eq!(happens(&[Some(9), Some(8), Some(9)]), [Acquired]);
-        assert_eq!(happens(&[Some(9), Some(8), None]), [Acquired, Released]);
-        let dying = [Some(3), Some(2), Some(1), None];
-        assert_eq!(happens(&dying), [Acquired, Expired]);
+    fn a_lease_has_expired_only_if_it_was_seen_until_its_end() {
+        assert_eq!(ending(&[Some(200), Some(50)]), What::Expired);
+        assert_eq!(ending(&[Some(200)]), What::Expired);
+        assert_eq!(ending(&[Some(200), None]), What::Released);
+        assert_eq!(ending(&[Some(200), Some(5000)]), What::Released);
+        assert_eq!(ending(&[None]), What::Released);
+        assert_eq!(ending(&[]), What::Released);
     }
 
     #[test]
@@ -308,8 +352,8 @@ mod tests {
         };
         let before = locks("h", vec![waiting]);
         let whats = |locks: &[Status]| -> Vec<What> {
-            let (first, _) = compare(BTreeMap::new(), &before, &[], second(0));
-            let (_, changes) = compare(first, locks, &[], second(1));
+            let (first, _) = compare(BTreeMap::new(), &before, &[], instant(0));
+            let (_, changes) = compare(first, locks, &[], instant(1000));
             changes.iter().map(|it| it.what).collect()
         };
         assert_eq!(whats(&locks("w", vec![])), [What::Released, What::Acquired]);

@@ -128,7 +128,11 @@ impl Reader {
     ///
     /// Safe: the next look tells it all.
     pub(crate) async fn look(&mut self) -> Result<Look, Error> {
-        CLOCK.sleep_until(self.next).await;
+        let (clock, next) = (CLOCK, self.next);
+        tokio::select! { biased;
+            () = clock.sleep_until(next) => {}
+            () = self.follow_expiring() => clock.sleep_until(next).await,
+        }
         let at = CLOCK.now();
         let overview = self.client.overview(&self.prefix).await;
         let now = CLOCK.now();
@@ -153,7 +157,7 @@ impl Reader {
             ..
         } = overview?;
         incomplete.map_or(Ok(()), Err)?;
-        let (last, mut changes) = compare(std::mem::take(&mut self.last), &locks, &jobs, at);
+        let (last, mut changes) = compare(std::mem::take(&mut self.last), &locks, &jobs, at..now);
         self.last = last;
         if std::mem::take(&mut self.is_first) {
             changes.retain(|it| !matches!(it.what, What::Finished | What::Crashed));
@@ -169,5 +173,25 @@ impl Reader {
             paused_without_record,
             changes,
         })
+    }
+
+    /// Reads each lock whose lease is about to run out, one at a time, until a read fails.
+    async fn follow_expiring(&mut self) {
+        let mut reads = Vec::new();
+        for (name, seen) in &self.last {
+            let due = seen.final_reads().filter(|read| read.start < self.next);
+            reads.extend(due.map(|read| (read, name.clone())));
+        }
+        reads.sort_by_key(|(read, _)| read.start);
+        for (read, name) in reads {
+            CLOCK.sleep_until(read.start).await;
+            let at = CLOCK.now();
+            if let Some(seen) = self.last.get_mut(&name).filter(|_| at < read.end) {
+                let Ok(lock) = self.client.inspect(&name).await else {
+                    return;
+                };
+                seen.note_time_left(&lock.holders, at..CLOCK.now());
+            }
+        }
     }
 }
