@@ -21,3 +21,8 @@ mod runner;
 pub(crate) fn read(path: &Path) -> Result<String, Problem> {
     Ok(read_secret(path).map_err(Error::from)?)
 }
+
+/// Whether `password` starts or ends with white space, which is usually a mistake that nobody sees.
+pub(crate) fn is_padded(password: &str) -> bool {
+    password.trim() != password
+}

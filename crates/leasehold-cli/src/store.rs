@@ -1,7 +1,15 @@
 //! Which store it is, and the way to it.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
+use futures_util::TryFutureExt;
 use leasehold::{
     Client, ClientBuilder, Error, ErrorKind,
     backend::{Cause, file, without_password},
@@ -35,7 +43,8 @@ pub(crate) struct Store {
     by_default: bool,
     /// `None` for what the store has by default.
     prefix: Option<String>,
-    has_padded_password: bool,
+    /// Whether the last password had white space around it.
+    has_padded_password: Arc<AtomicBool>,
     waits_quietly: bool,
     builder: ClientBuilder,
 }
@@ -88,10 +97,10 @@ impl Store {
             let message = "--password-file and --password-command exclude each other";
             return Err(Problem::usage(message).hint("remove one of them"));
         }
-        let mut has_padded_password = false;
+        let has_padded_password = Arc::new(AtomicBool::new(false));
         if let Some(path) = &global.password_file {
             let password = password::read(path)?;
-            has_padded_password = password.trim() != password;
+            has_padded_password.store(password::is_padded(&password), Ordering::Relaxed);
             // A pipe cannot be read again, nor can an inherited descriptor on macOS.
             let is_descriptor = path.starts_with("/dev/fd") || path.starts_with("/dev/stdin");
             builder = match path.is_file() && !is_descriptor {
@@ -100,7 +109,13 @@ impl Store {
             };
         }
         if let Some(runner) = global.password_runner.clone() {
-            builder = builder.password_callback(move || runner.clone().run());
+            let is_padded = Arc::clone(&has_padded_password);
+            builder = builder.password_callback(move || {
+                let is_padded = Arc::clone(&is_padded);
+                runner.clone().run().inspect_ok(move |password| {
+                    is_padded.store(password::is_padded(password), Ordering::Relaxed);
+                })
+            });
         }
         Ok(Self {
             url,
@@ -193,8 +208,9 @@ impl Store {
     }
 
     fn problem(&self, error: Error) -> Problem {
-        if self.has_padded_password && error.kind() == ErrorKind::Denied {
-            let hint = "the password in --password-file starts or ends with white space";
+        if self.has_padded_password.load(Ordering::Relaxed) && error.kind() == ErrorKind::Denied {
+            let hint = "the password starts or ends with white space; remove that from its file or \
+                        from its command's output";
             return Problem::from(error).hint(hint);
         }
         // The URL was probably forgotten, and with a local file every host would run the command.

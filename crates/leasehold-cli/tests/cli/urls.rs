@@ -110,6 +110,19 @@ fn a_password_file_may_come_from_any_editor() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
+fn white_space_around_a_commands_password_is_named_as_the_cause() {
+    let server = RedisServer::start();
+    server.cli(&["CONFIG", "SET", "requirepass", "pw"]);
+    let store = Store::at(&server.url());
+    for (command, is_named) in [("echo 'pw '", true), ("echo other", false)] {
+        let said = store.ask(["list", "--password-command", command]);
+        assert_eq!(said.code(), 2, "{said:?}");
+        assert_eq!(said.stderr.contains("white space"), is_named, "{said:?}");
+    }
+}
+
+#[test]
 fn the_wait_bounds_the_first_connection() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let store = Store::at(&format!("redis://{}", silent.local_addr().unwrap()));
