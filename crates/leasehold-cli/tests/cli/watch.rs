@@ -8,7 +8,7 @@ use super::{
 };
 
 /// What `watch` has told of `name` so far.
-fn events(watch: &Running, name: &str) -> Vec<String> {
+pub(crate) fn events(watch: &Running, name: &str) -> Vec<String> {
     let lines: Vec<Value> = watch
         .stdout()
         .lines()
@@ -81,6 +81,40 @@ fn a_person_looks_into_a_lock_and_ends_its_lease() {
     terminal.press("echo it is $((40 + 2))\n");
     terminal.wait_for("it is 42");
     assert!(store.is_held("deploy"));
+}
+
+#[test]
+fn long_names_continue_in_the_next_line_and_the_chosen_one_stays_on_the_screen() {
+    let store = Store::new();
+    for city in ["berlin", "munich", "zurich"] {
+        let name = format!("reports/quarterly/{city}/invoices/export");
+        store.ask(["acquire", &name, "--ttl", "10m"]);
+    }
+    let mut terminal = Terminal::new(&store);
+    terminal.press("stty cols 80 rows 14; $LEASEHOLD watch\n");
+    terminal.wait_for("\x1b[7mberlin/invoices/ex");
+    terminal.wait_for("munich/invoices/ex");
+    terminal.press("\x1b[F");
+    terminal.wait_for("\x1b[7mzurich/invoices/ex");
+}
+
+#[test]
+fn the_filter_ignores_padding_case_and_encoding_and_finds_a_label() {
+    let store = Store::new();
+    for (name, label) in [("a", "first"), ("caf\u{e9}", "second"), ("z", "billing")] {
+        store.ask(["acquire", name, "--ttl", "10m", "--label", label]);
+    }
+    let mut terminal = Terminal::new(&store);
+    terminal.press("$LEASEHOLD watch\n");
+    terminal.wait_for("3 locks held");
+    for (filter, name) in [(" CAFE\u{301} ", "caf\u{e9}"), ("billing", "z")] {
+        terminal.press(&format!("/{}{filter}", "\x7f".repeat(10)));
+        // The first match is the chosen line.
+        let parts = [format!("\x1b[7m{name} "), format!("filter: {filter}_")];
+        let has_both = |frame: &str| parts.iter().all(|part| frame.contains(part));
+        wait_until(name, || terminal.text().split("\x1b[H").any(has_both));
+        terminal.press("\r");
+    }
 }
 
 /// Between the question and the answer the lock may pass on, to somebody nobody asked about.

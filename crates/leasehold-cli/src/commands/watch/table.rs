@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use leasehold::{Error, Holder, JobRecord, Status};
+use unicode_normalization::UnicodeNormalization;
 
 use super::super::show;
 use crate::{
@@ -219,14 +220,16 @@ impl<'a> Table<'a> {
         let first = (chosen + 1).saturating_sub(room);
         // What the numbers and the gaps leave.
         let rest = width.saturating_sub(33);
+        let name_width = rest * 2 / 5;
         let line = |cells: [&str; 5]| {
             let [name, left, held, waiting, holder] = cells;
-            let (name, holder) = (pad(name, rest * 2 / 5), pad(holder, rest - rest * 2 / 5));
+            let (name, holder) = (pad(name, name_width), pad(holder, rest - name_width));
             format!("{name}  {left:>9}  {held:>9}  {waiting:>7}  {holder}")
         };
         let head = line(["NAME", "LEFT", "HELD FOR", "WAITING", "HOLDER"]);
         let mut lines = vec![format!("{BOLD}{}{PLAIN}", fit(&head, width))];
         for (at, row) in rows.iter().enumerate().skip(first).take(room) {
+            let start = lines.len();
             let lock = later(row.lock, now - self.at);
             let holder = row.holder.map(|it| &it.value);
             let holder = lock.holders.iter().find(|it| Some(&it.value) == holder);
@@ -240,14 +243,26 @@ impl<'a> Table<'a> {
                 0 => String::new(),
                 count => count.to_string(),
             };
-            let text = line([&word(&lock.name), &left, &held, &waiting, &who]);
-            let text = fit(&text, width);
-            lines.push(if at == chosen {
-                format!("{REVERSE}{text}{PLAIN}")
-            } else {
-                text
-            });
+            // A long name continues below, because similar names can differ anywhere.
+            let name = Vec::from_iter(word(&lock.name).chars());
+            for (index, part) in name.chunks(name_width.max(1)).enumerate() {
+                let part = String::from_iter(part);
+                let text = match index {
+                    0 => fit(&line([&part, &left, &held, &waiting, &who]), width),
+                    _ => fit(&line([&part, "", "", "", ""]), width),
+                };
+                lines.push(if at == chosen {
+                    format!("{REVERSE}{text}{PLAIN}")
+                } else {
+                    text
+                });
+            }
+            if at == chosen {
+                let excess = lines.len().saturating_sub(room + 1);
+                lines.drain(1..start.min(1 + excess));
+            }
         }
+        lines.truncate(room + 1);
         if rows.is_empty() {
             lines.push("nothing is held or waited for".into());
         }
@@ -256,7 +271,13 @@ impl<'a> Table<'a> {
 
     /// All lines of the table, in order.
     fn rows(&self) -> Vec<Row<'_>> {
-        let has = |lock: &&Status| lock.name.contains(&self.filter);
+        let filter = folded(self.filter.trim());
+        let has = |lock: &&Status| {
+            let holders = lock.holders.iter().map(ToString::to_string);
+            let mut people = holders.chain(lock.waiters.iter().map(ToString::to_string));
+            let matches = |text: &str| folded(text).contains(&filter);
+            filter.is_empty() || matches(&lock.name) || people.any(|who| matches(&who))
+        };
         let mut rows = Vec::new();
         for lock in self.locks.iter().filter(has) {
             if lock.is_free() {
@@ -330,6 +351,11 @@ impl Order {
             Self::Waiting => "waiting",
         }
     }
+}
+
+/// `text` without the differences that the filter ignores: case, and how an accent is encoded.
+fn folded(text: &str) -> String {
+    text.to_lowercase().nfc().collect()
 }
 
 fn left(holder: Option<&Holder>) -> String {
