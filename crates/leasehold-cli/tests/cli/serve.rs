@@ -4,12 +4,16 @@ use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::kit::{LIMIT, Running, Store, wait_until};
+use super::{
+    kit::{LIMIT, Running, Store, wait_until},
+    watch::events,
+};
 
 /// A page that is served.
 pub(crate) struct Page {
@@ -239,6 +243,7 @@ fn a_secret_is_required_of_local_requests_too() {
         "/page.js",
         "/panel.js",
         "/api/locks",
+        "/api/changes",
         "/api/lock?name=a",
         "/api/jobs",
         "/metrics",
@@ -323,6 +328,123 @@ fn a_held_lock_is_never_reported_as_free() {
         assert_eq!(lock["held"], true, "{lock}");
     }
     assert_eq!(page.get("/api/lock?name=b").status, 404);
+}
+
+#[test]
+fn no_route_shows_or_ends_what_is_outside_the_served_prefix() {
+    let store = Store::new();
+    for tenant in ["ours", "theirs"] {
+        store.ask(format!("acquire {tenant}/lock --ttl 10m").split(' '));
+        store.ask(format!("run {tenant}/job --once-per 1d -- true").split(' '));
+    }
+    let secret = store.path().join("secret");
+    fs::write(&secret, "s").unwrap();
+    let page = Page::start(
+        &store,
+        &["ours/", "--secret-file", secret.to_str().unwrap()],
+    );
+    let headers = "Host: localhost\r\nAuthorization: Bearer s";
+    let end = |name: &str, holder_of: &str| {
+        let owner = &store.status(holder_of)["holders"][0]["owner"];
+        let body = json!({ "name": name, "owner": owner }).to_string();
+        page.ask("POST", "/api/end", headers, &body)
+    };
+    assert_eq!(end("theirs/lock", "theirs/lock").status, 404);
+    end("ours/../theirs/lock", "theirs/lock");
+    assert!(store.is_held("theirs/lock"));
+    for path in ["/api/locks", "/api/changes", "/api/jobs", "/metrics"] {
+        let text = page.ask("GET", path, headers, "").text;
+        assert!(text.contains("ours/") && !text.contains("theirs"), "{text}");
+    }
+    assert_eq!(end("ours/lock", "ours/lock").status, 200);
+    assert!(!store.is_held("ours/lock"));
+}
+
+#[test]
+fn a_page_gets_what_has_changed_since_its_revision_or_else_everything() {
+    let store = Store::new();
+    store.ask(["acquire", "stays", "--ttl", "1h"]);
+    let lease = store.ask(["acquire", "goes", "--ttl", "1h"]).stdout;
+    let page = Page::start(&store, &[]);
+    let first = page.json("/api/changes");
+    let since = format!("/api/changes?since={}", first["revision"]);
+    store.ask(["release", lease.trim()]);
+    wait_until("it is gone", || {
+        page.json(&since)["gone"] == json!(["goes"])
+    });
+    store.ask(["acquire", "comes", "--ttl", "1h"]);
+    wait_until("it has come", || {
+        page.json(&since)["locks"][0]["name"] == "comes"
+    });
+    let changes = page.json(&since);
+    assert!(
+        changes["all"].is_null() && changes["gone"] == json!(["goes"]),
+        "{changes}"
+    );
+    let restarted = Page::start(&store, &[]).json(&since);
+    assert!(
+        restarted["all"] == true && restarted["locks"][1]["name"] == "stays",
+        "{restarted}"
+    );
+}
+
+#[test]
+fn white_space_around_the_secret_is_named_as_the_cause() {
+    let store = Store::new();
+    let page = Page::with_secret(&store, "sesame ");
+    assert!(page.server.stderr().contains("white space"));
+    // The password is "me:sesame" in base 64.
+    for (shown, is_named) in [
+        ("Bearer sesame", true),
+        ("Basic bWU6c2VzYW1l", true),
+        ("Bearer other", false),
+    ] {
+        let headers = format!("Host: localhost\r\nAuthorization: {shown}");
+        let answer = page.ask("GET", "/api/locks", &headers, "");
+        assert_eq!(answer.status, 401);
+        assert_eq!(
+            answer.text.contains("white space"),
+            is_named,
+            "{}",
+            answer.text
+        );
+    }
+}
+
+/// A lease that is released late, or while nobody polls, has not expired.
+#[test]
+fn neither_the_history_nor_watch_calls_a_late_release_an_expiry() {
+    let store = Store::new();
+    let page = Page::start(&store, &[]);
+    let watch = store.start(["watch"]);
+    let lock = |name: &str| page.json(&format!("/api/lock?name={name}"));
+    let ttl = Duration::from_secs(5);
+    // Returns whether the release came in time, which a busy machine can prevent.
+    let release = |name: &str, early: Duration, is_observed: bool| {
+        let begun = Instant::now();
+        let lease = store.ask(["acquire", name, "--ttl", "5s"]).stdout;
+        let acquired = Instant::now();
+        wait_until("it is time", || begun.elapsed() > ttl - early);
+        let observers = [&page.server, &watch].into_iter().filter(|_| !is_observed);
+        observers.clone().for_each(|it| store.pause(it));
+        store.ask(["release", lease.trim()]);
+        let is_in_time = begun.elapsed() < ttl - Duration::from_millis(300);
+        wait_until("its time is up", || acquired.elapsed() > ttl);
+        observers.for_each(|it| it.signal(Signal::SIGCONT));
+        is_in_time
+    };
+    for (early, is_observed) in [(600, true), (1200, false)] {
+        let early = Duration::from_millis(early);
+        let mut names = (0..5).map(|attempt| format!("{is_observed}-{attempt}"));
+        let name = names
+            .find(|name| release(name, early, is_observed))
+            .unwrap();
+        let end = || lock(&name)["history"][0]["end"].take();
+        wait_until("serve has noticed", || end().is_string());
+        assert_eq!(end(), "gone");
+        wait_until("watch has noticed", || events(&watch, &name).len() == 2);
+        assert_eq!(events(&watch, &name)[1], "released");
+    }
 }
 
 /// Neither is a force-release, although a minimum hold ends early.

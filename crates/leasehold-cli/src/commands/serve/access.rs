@@ -48,10 +48,32 @@ impl Access {
         self.secret.is_some()
     }
 
+    /// Why a refused request's secret is wrong, unless it has sent none.
+    pub(super) fn mistake(&self, headers: &HeaderMap, as_password: bool) -> Option<&'static str> {
+        let secret = self.secret.as_ref()?.trim().as_bytes();
+        let shown = Self::shown(headers, as_password);
+        let is_close = |text: &Vec<u8>| {
+            let text = String::from_utf8_lossy(text);
+            bool::from(text.trim().as_bytes().ct_eq(secret))
+        };
+        if shown.iter().any(is_close) {
+            return Some(
+                "the secret differs from --secret-file in white space at its start or end",
+            );
+        }
+        (!shown.is_empty()).then_some("the secret is wrong")
+    }
+
     fn knows(&self, headers: &HeaderMap, as_password: bool) -> bool {
         let Some(secret) = &self.secret else {
             return false;
         };
+        let shown = Self::shown(headers, as_password);
+        shown.iter().any(|it| it.ct_eq(secret.as_bytes()).into())
+    }
+
+    /// Everything in `headers` that may be meant as the secret.
+    fn shown(headers: &HeaderMap, as_password: bool) -> Vec<Vec<u8>> {
         let header = |name: &str| headers.get(name).map(|value| value.as_bytes());
         let scheme = |name: &[u8]| header(AUTHORIZATION.as_str())?.strip_prefix(name);
         let basic = scheme(b"Basic ").filter(|_| as_password);
@@ -67,10 +89,7 @@ impl Access {
             header(SECRET),
             unescaped.as_deref(),
         ];
-        shown
-            .into_iter()
-            .flatten()
-            .any(|it| it.ct_eq(secret.as_bytes()).into())
+        shown.into_iter().flatten().map(Vec::from).collect()
     }
 }
 

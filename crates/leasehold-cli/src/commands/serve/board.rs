@@ -1,13 +1,14 @@
-//! What is known of all locks, and those who are told of each change.
+//! What is known of all locks, and which of them have changed lately.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeSet, VecDeque},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use leasehold::{Holder, JobPause, JobRecord, Status};
 use serde_json::{Map, Value, json};
-use tokio::sync::broadcast;
+use tokio::sync::watch;
 
 use super::{
     history::{History, Poll},
@@ -22,7 +23,7 @@ use crate::{
     time::{self, CLOCK, Instant, Wall},
 };
 
-/// How many changes are kept for a browser that is slow. After more it is told everything anew.
+/// By how many revisions a client may be behind. After more it gets everything anew.
 const BEHIND: usize = 16;
 
 /// By how much two answers about one lease differ at most, beside what the look took.
@@ -31,7 +32,9 @@ const JITTER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Board {
     known: Mutex<Known>,
-    updates: broadcast::Sender<Arc<str>>,
+    /// Counts the changes. It starts at the wall clock's time, so that a revision of another process
+    /// is never taken for a recent one. It changes only while `known` is locked.
+    revision: watch::Sender<u64>,
     about: Map<String, Value>,
 }
 
@@ -50,6 +53,8 @@ struct Known {
     trouble: Option<String>,
     /// Why the data is stale although it does.
     slow: Option<String>,
+    /// The names that changed in each of the last revisions, the newest first.
+    recent: VecDeque<Vec<String>>,
     history: History,
     metrics: Metrics,
 }
@@ -68,10 +73,11 @@ impl Board {
                 jobs_denied: false,
                 trouble: Some("waiting for the first poll".into()),
                 slow: None,
+                recent: VecDeque::new(),
                 history: History::default(),
                 metrics: Metrics::default(),
             }),
-            updates: broadcast::Sender::new(BEHIND),
+            revision: watch::Sender::new(CLOCK.wall_micros()),
             about,
         }
     }
@@ -98,15 +104,20 @@ impl Board {
         let has_changed = |lock: &&Status| {
             let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
             let has_new_state = |it: &Holder| State::of(it, old) != State::of(it, new);
-            let is_news = tells_all || lock.holders.iter().any(has_new_state);
+            let is_news = lock.holders.iter().any(has_new_state);
             let before = find(&old_locks, &lock.name).filter(|_| !is_news);
             before.is_none_or(|before| !is_same((before, was_at), (lock, look.at), jitter))
         };
-        let changed = Vec::from_iter(known.locks.iter().filter(has_changed));
-        let names = old_locks.iter().map(|it| &it.name);
-        let gone = Vec::from_iter(names.filter(|it| find(&known.locks, it).is_none()));
-        if tells_all || !changed.is_empty() || !gone.is_empty() {
-            self.tell(|| known.listing(json!({ "gone": gone }), changed));
+        let is_gone = |lock: &&Status| find(&known.locks, &lock.name).is_none();
+        let changed =
+            (known.locks.iter().filter(has_changed)).chain(old_locks.iter().filter(is_gone));
+        let names = Vec::from_iter(changed.map(|lock| lock.name.clone()));
+        if tells_all {
+            self.revise_all(&mut known);
+        } else if !names.is_empty() {
+            known.recent.push_front(names);
+            known.recent.truncate(BEHIND);
+            self.revision.send_modify(|revision| *revision += 1);
         }
     }
 
@@ -115,17 +126,35 @@ impl Board {
         let mut known = self.known();
         if known.trouble.as_deref() != Some(reason) {
             known.trouble = Some(reason.into());
-            self.tell(|| known.listing(json!({ "gone": [] }), &known.locks));
+            self.revise_all(&mut known);
         }
     }
 
-    /// Everything as it is now, and what is told from then on.
-    pub(super) fn listen(&self) -> (String, broadcast::Receiver<Arc<str>>) {
+    /// The current revision, and the JSON text of what has changed `since` an earlier one. Without
+    /// a recent one, that is everything.
+    pub(super) fn changes(&self, since: Option<u64>) -> (u64, String) {
         let known = self.known();
-        let updates = self.updates.subscribe();
-        let mut all = self.about.clone();
-        all.insert("all".into(), true.into());
-        (known.listing(all.into(), &known.locks), updates)
+        let revision = *self.revision.borrow();
+        let behind = since.and_then(|since| usize::try_from(revision.checked_sub(since)?).ok());
+        let Some(behind) = behind.filter(|&behind| behind <= known.recent.len()) else {
+            let mut all = self.about.clone();
+            all.insert("all".into(), true.into());
+            all.insert("revision".into(), revision.into());
+            return (revision, known.listing(all.into(), &known.locks));
+        };
+        let names = BTreeSet::from_iter(known.recent.range(..behind).flatten());
+        let current = |name: &&String| find(&known.locks, name);
+        let gone = Vec::from_iter(names.iter().filter(|name| current(name).is_none()));
+        let object = json!({ "revision": revision, "gone": gone });
+        (
+            revision,
+            known.listing(object, names.iter().filter_map(current)),
+        )
+    }
+
+    /// Notifies of each new revision.
+    pub(super) fn revisions(&self) -> watch::Receiver<u64> {
+        self.revision.subscribe()
     }
 
     /// All locks, as `leasehold list --json` has them.
@@ -143,6 +172,10 @@ impl Board {
         let lock = find(&known.locks, name).cloned().unwrap_or_else(free);
         let mut object = known.object(&lock);
         object.insert("version".into(), 1.into());
+        let unrecorded = known.paused_without_record.iter().find(|it| it.0 == name);
+        let recorded = || records::find(&known.jobs, name)?.pause.as_ref();
+        let pause = unrecorded.map(|it| &it.1).or_else(recorded);
+        object.extend(pause.map(|pause| ("pause".into(), records::pause_object(pause))));
         object.insert("history".into(), known.history.of(name).into());
         known.dated(object.into())
     }
@@ -174,11 +207,10 @@ impl Board {
         self.known().trouble.clone()
     }
 
-    /// Builds the `update` only if somebody listens, because it can be large.
-    fn tell(&self, update: impl FnOnce() -> String) {
-        if self.updates.receiver_count() > 0 {
-            let _ = self.updates.send(update().into());
-        }
+    /// Starts a revision in which everything has changed.
+    fn revise_all(&self, known: &mut Known) {
+        known.recent.clear();
+        self.revision.send_modify(|revision| *revision += 1);
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

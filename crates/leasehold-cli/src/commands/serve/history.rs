@@ -119,7 +119,9 @@ impl History {
             forced: false,
         });
         if spans.len() > SPANS {
-            spans.pop_front();
+            // However many waiters come and go, the start of a current hold stays known.
+            let is_spare = |span: &Span| !span.is_hold || span.end.is_some();
+            spans.remove(spans.iter().position(is_spare).unwrap_or(0));
         }
     }
 
@@ -263,6 +265,19 @@ mod tests {
             assert_eq!(span["from"], poll(from).at.to_string());
             assert_eq!(span["began_earlier"], began_earlier);
         }
+    }
+
+    #[test]
+    fn many_waiters_do_not_push_out_the_current_hold() {
+        let mut history = History::default();
+        history.note(&change(What::Acquired, "a"), poll(100), None, false);
+        for waiter in 0..SPANS {
+            let waits = change(What::Waits, &waiter.to_string());
+            history.note(&waits, poll(101), None, false);
+        }
+        let spans = history.of("j");
+        assert_eq!(spans.len(), SPANS);
+        assert_eq!(spans[0]["owner"], "a");
     }
 
     #[test]

@@ -40,6 +40,11 @@ pub(crate) async fn run(
         .as_deref()
         .map(password::read)
         .transpose()?;
+    if secret.as_deref().is_some_and(password::is_padded) {
+        let message = "the secret in --secret-file starts or ends with white space";
+        let hint = "remove it, or logins must include it, which a bearer token cannot";
+        reporter.say_hinted(Level::Warning, message, Some(hint));
+    }
     if secret.is_none() && !args.listen.ip().is_loopback() {
         let message = format!("{} can be reached from other machines", args.listen);
         return Err(Problem::usage(message)

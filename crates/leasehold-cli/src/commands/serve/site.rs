@@ -38,6 +38,9 @@ const METRICS: &str = "text/plain; version=0.0.4";
 
 const JSON: &str = "application/json";
 
+/// Marks the requests of the page's scripts, which report a refusal themselves.
+const FROM_SCRIPT: &str = "x-requested-with";
+
 const LARGEST_REQUEST: usize = 16 * 1024;
 
 /// What every answer is made from.
@@ -58,6 +61,10 @@ pub(super) fn router(site: Arc<Site>) -> Router {
     let file = |kind, content: &'static str| get(move || ready(text(kind, content)));
     let view = |of: fn(&Arc<Board>) -> Response| get(move |site: Shared| ready(of(&site.board)));
     let lock = async |site: Shared, RawQuery(query)| site.lock(&query.unwrap_or_default());
+    let changes = async |site: Shared, RawQuery(query)| {
+        let since = query.and_then(|query| query.strip_prefix("since=")?.parse().ok());
+        text(JSON, site.board.changes(since).1)
+    };
     // In a task of its own, or a client that disconnects would leave a holder asked but not forced.
     let end = async |site: Shared, request: Request| {
         let ended = tokio::spawn(async move { site.end(request).await }).await;
@@ -73,6 +80,7 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/api/events", view(|it| stream::respond(Arc::clone(it))))
         .route("/api/jobs", view(|it| object(StatusCode::OK, &it.jobs())))
         .route("/api/locks", view(|it| text(JSON, it.locks() + "\n")))
+        .route("/api/changes", get(changes))
         .route("/api/lock", get(lock))
         .route("/api/end", post(end))
         .fallback((StatusCode::NOT_FOUND, "not found\n"))
@@ -120,11 +128,16 @@ impl Site {
         let Some((_, name)) = pairs.find(|(key, value)| key == "name" && !value.is_empty()) else {
             return wrong("the name is missing: /api/lock?name=NAME");
         };
-        if !name.starts_with(&self.prefix) {
+        let found = || object(StatusCode::OK, &self.board.lock(&name));
+        self.refuse_name(&name).unwrap_or_else(found)
+    }
+
+    /// The answer for a name that is not served. Every route that takes a name asks this first.
+    fn refuse_name(&self, name: &str) -> Option<Response> {
+        (!name.starts_with(&self.prefix)).then(|| {
             let reason = format!("only names that start with {:?} are served", self.prefix);
-            return object(StatusCode::NOT_FOUND, &json!({ "error": reason }));
-        }
-        object(StatusCode::OK, &self.board.lock(&name))
+            object(StatusCode::NOT_FOUND, &json!({ "error": reason }))
+        })
     }
 
     /// Asks for a password only if there is one.
@@ -132,8 +145,16 @@ impl Site {
         let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
         let host = host.unwrap_or_default();
         if self.access.has_secret() {
-            let reason = "send the secret of --secret-file: as the password, as a bearer token, or \
+            let advice = "send the secret of --secret-file: as the password, as a bearer token, or \
                           in the X-Leasehold-Secret header\n";
+            let reason = match self.access.mistake(headers, true) {
+                Some(mistake) => format!("{mistake}\n{advice}"),
+                None => advice.into(),
+            };
+            // The browser would open its login prompt at each poll, and hide the refusal from the page.
+            if headers.contains_key(FROM_SCRIPT) {
+                return (StatusCode::UNAUTHORIZED, reason).into_response();
+            }
             let challenge = "Basic realm=\"leasehold\", charset=\"UTF-8\"";
             let ask = [(header::WWW_AUTHENTICATE, challenge)];
             return (StatusCode::UNAUTHORIZED, ask, reason).into_response();
@@ -148,7 +169,12 @@ impl Site {
     /// Ends the lease that the request names.
     async fn end(&self, request: Request) -> Response {
         if !self.access.may_end(request.headers()) {
-            let reason = "the secret is missing or wrong (X-Leasehold-Secret, or a bearer token)";
+            let missing = "the secret of --secret-file is required, as a bearer token or in the \
+                           X-Leasehold-Secret header";
+            let reason = self
+                .access
+                .mistake(request.headers(), false)
+                .unwrap_or(missing);
             return object(StatusCode::FORBIDDEN, &json!({ "error": reason }));
         }
         let body = to_bytes(request.into_body(), LARGEST_REQUEST).await;
@@ -156,6 +182,9 @@ impl Site {
         let (Some(name), Some(owner)) = (body["name"].as_str(), body["owner"].as_str()) else {
             return wrong("the body must be {\"name\": …, \"owner\": …}");
         };
+        if let Some(refusal) = self.refuse_name(name) {
+            return refusal;
+        }
         let said = Mutex::new(Vec::new());
         let say = |level, text: String| {
             self.reporter.say(level, &text);
