@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::kit::wait_until;
 
-/// Chromium without a window, with one page.
+/// Chromium without a window. Orders go to its newest tab.
 pub(crate) struct Browser {
     process: Child,
     orders: ChildStdin,
@@ -58,15 +58,22 @@ impl Browser {
             last: 0,
             _profile: profile,
         };
-        let page = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
+        browser.new_tab(width, height);
+        browser
+    }
+
+    /// Opens an empty tab in a window of its own, so that the others stay visible.
+    pub(crate) fn new_tab(&mut self, width: u32, height: u32) {
+        self.page = None;
+        let tab = json!({ "url": "about:blank", "newWindow": true });
+        let page = self.call("Target.createTarget", tab);
         let page = json!({ "targetId": page["targetId"], "flatten": true });
-        let session = browser.call("Target.attachToTarget", page);
-        browser.page = session["sessionId"].as_str().map(Into::into);
+        let session = self.call("Target.attachToTarget", page);
+        self.page = session["sessionId"].as_str().map(Into::into);
         let size = json!({
             "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false
         });
-        browser.call("Emulation.setDeviceMetricsOverride", size);
-        browser
+        self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
     pub(crate) fn open(&mut self, url: &str) {
@@ -120,6 +127,23 @@ impl Browser {
     /// Types `text` where the focus is.
     pub(crate) fn write(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
+    }
+
+    /// Presses Shift+Tab.
+    pub(crate) fn tab_back(&mut self) {
+        self.press(json!({ "key": "Tab", "windowsVirtualKeyCode": 9, "modifiers": 8 }));
+    }
+
+    /// Presses Enter.
+    pub(crate) fn enter(&mut self) {
+        self.press(json!({ "key": "Enter", "windowsVirtualKeyCode": 13, "text": "\r" }));
+    }
+
+    fn press(&mut self, mut key: Value) {
+        for kind in ["keyDown", "keyUp"] {
+            key["type"] = kind.into();
+            self.call("Input.dispatchKeyEvent", key.clone());
+        }
     }
 
     /// Presses the browser's Back button.

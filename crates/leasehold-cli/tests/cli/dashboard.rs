@@ -9,6 +9,9 @@ use super::{
     serve::Page,
 };
 
+mod access;
+mod usability;
+
 fn acquire(store: &Store, name: &str) {
     assert_eq!(store.ask(["acquire", name, "--ttl", "1h"]).code(), 0);
 }
@@ -248,7 +251,7 @@ fn names_are_shown_as_they_are_and_an_empty_list_says_what_limits_it() {
         assert_eq!(shown, names.join(","));
         let ends_in_view = "[...rows.values(), ...jobRows.values()].every(({cells: [cell]}) => {
             const range = new Range();
-            range.selectNodeContents(cell.querySelector('button :last-child') ?? cell.firstChild);
+            range.selectNodeContents(cell.firstChild);
             return range.getBoundingClientRect().right <= cell.getBoundingClientRect().right + 1;
         })";
         assert_eq!(browser.run(ends_in_view), true);

@@ -267,14 +267,12 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     });
     browser.click("#jobs button");
     browser.wait_for("by('holders').textContent.startsWith('failed (status 3): ')");
-    let height = "Math.max(...[...jobRows.values()].map(it => it.offsetHeight))";
-    let before = browser.run(height);
     ask(
         &store,
         &format!("run {} --once-per 1h -- true", "日次レポート".repeat(20)),
     );
     browser.wait_for("document.querySelectorAll('#jobs .job').length === 5");
-    assert_eq!(browser.run(height), before);
+    assert_eq!(browser.run("document.documentElement.scrollWidth"), 1280);
     browser.click("#find");
     browser.write("db-");
     browser.wait_for("by('jobs').rows.length === 1");

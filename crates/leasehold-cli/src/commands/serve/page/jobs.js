@@ -6,6 +6,8 @@ let jobReport = {jobs: [], omitted: 0, paused_without_record: []};
 let showsAllJobs = false;
 /** @type {Map<string, HTMLTableRowElement>} */
 let jobRows = new Map();
+/** @type {Map<string, HTMLTableRowElement>} */
+let unrecordedRows = new Map(); // of the paused jobs that have no run on record
 /** @type {WeakMap<HTMLTableRowElement, HTMLTableRowElement>} */
 const skipRows = new WeakMap(); // the row below a job's own that says why it does not run
 const panelRow = document.createElement('tr'); // holds the panel below the chosen job
@@ -17,10 +19,10 @@ const isUnhealthy = job => job.failed || job.overdue || job.missed;
 
 async function pollJobs() {
   try {
-    const answer = await fetch('api/jobs', {signal: AbortSignal.timeout(5000)});
+    const answer = await get('api/jobs');
     if (answer.ok) jobReport = await answer.json();
   } catch {
-    // The heartbeat of page.js reports a lost connection.
+    // page.js reports a lost connection.
   }
   const {jobs, omitted, unhealthy} = jobReport;
   jobNames.clear();
@@ -33,45 +35,55 @@ async function pollJobs() {
 
 function drawJobs() {
   const {jobs, omitted, paused_without_record: unrecorded} = jobReport;
-  const filter = by('find').value.toLowerCase();
-  const matches = jobs.filter(job => `${job.name}\n${job.last_run.host}`.toLowerCase().includes(filter));
-  const visible = matches.filter((job, index) => showsAllJobs || index < FIRST_JOBS || job.name === chosen);
+  const isWanted = filter();
+  // Only a job's lock has its label.
+  const isMatch = job => isWanted([job.name, job.last_run?.host ?? '', ...peopleOf(locks.get(job.name))]);
+  const isVisible = (job, index) => showsAllJobs || index < FIRST_JOBS || job.name === chosen;
+  const matches = jobs.filter(isMatch);
+  const visible = matches.filter(isVisible);
   const unhealthy = jobs.filter(isUnhealthy).length;
   const health = unhealthy ? `${unhealthy} of ${jobs.length} unhealthy` : `${jobs.length} healthy`;
   const paused = jobs.filter(job => job.pause).length + unrecorded.length;
   const note = omitted ? `; ${omitted} more are not shown or searched, but leasehold jobs lists them` : '';
   set(by('job-sums'), health + (paused ? `, ${paused} paused` : '') + note);
-  const unrecordedMatches = unrecorded.filter(job => job.name.toLowerCase().includes(filter));
-  const unrecordedVisible = showsAllJobs ? unrecordedMatches : unrecordedMatches.slice(0, FIRST_JOBS);
-  drawUnrecorded(unrecordedVisible);
+  const unrecordedMatches = unrecorded.filter(isMatch);
+  const unrecordedVisible = unrecordedMatches.filter(isVisible);
   const count = matches.length + unrecordedMatches.length;
   by('job-view').hidden = !count && !omitted;
   by('jobs').closest('table').hidden = !count;
   by('all-jobs').hidden = visible.length + unrecordedVisible.length === count;
-  jobRows = new Map(visible.map(job => [job.name, jobRows.get(job.name) ?? document.createElement('tr')]));
-  for (const job of visible) fillJob(jobRows.get(job.name), job);
+  jobRows = fillRows(jobRows, visible, fillJob);
+  unrecordedRows = fillRows(unrecordedRows, unrecordedVisible, fillUnrecorded);
   arrangeRows();
-  drawFacts(jobs.find(job => job.name === chosen));
+  drawFacts([...jobs, ...unrecorded].find(job => job.name === chosen));
 }
 
-/** Lists the paused jobs that have no run on record. @param {Record<string, any>[]} jobs */
-function drawUnrecorded(jobs) {
-  const body = by('unrecorded-jobs');
-  while (body.rows.length > jobs.length) body.deleteRow(-1);
-  jobs.forEach((job, index) => {
-    fillSkipRow(body.rows[index] ?? body.insertRow(), nameOf(job), `no record, ${pauseOf(job.pause)}`);
-  });
+/**
+ * Returns a filled row for each of `jobs`, by name. A job keeps its row of `old`.
+ * @param {Map<string, HTMLTableRowElement>} old @param {Record<string, any>[]} jobs
+ * @param {(row: HTMLTableRowElement, job: Record<string, any>) => void} fill
+ */
+function fillRows(old, jobs, fill) {
+  return new Map(jobs.map(job => {
+    const row = old.get(job.name) ?? document.createElement('tr');
+    fill(row, job);
+    return [job.name, row];
+  }));
 }
+
+/** @param {string | null} name */
+const rowOfJob = name => jobRows.get(name) ?? unrecordedRows.get(name);
 
 /** Puts the panel below its job, or else beside the locks. */
 function arrangeRows() {
   const panel = by('one');
-  const open = isChosenAmongLocks ? undefined : jobRows.get(chosen);
+  const open = isChosenAmongLocks ? undefined : rowOfJob(chosen);
   const parent = open ? panelRow.cells[0] : document.querySelector('main');
   if (panel.parentElement !== parent) parent.append(panel);
-  for (const row of jobRows.values()) row.querySelector('button').setAttribute('aria-expanded', row === open);
-  const wanted = [...jobRows.values()].flatMap(row => [row, skipRows.get(row), row === open && panelRow]).filter(Boolean);
-  arrange(by('jobs'), wanted);
+  for (const [id, rows] of [['jobs', [...jobRows.values()]], ['unrecorded-jobs', [...unrecordedRows.values()]]]) {
+    for (const row of rows) row.querySelector('button').setAttribute('aria-expanded', row === open);
+    arrange(by(id), rows.flatMap(row => [row, skipRows.get(row), row === open && panelRow]).filter(Boolean));
+  }
 }
 
 /** Fills the top of the panel. @param {Record<string, any> | undefined} job */
@@ -79,18 +91,25 @@ function drawFacts(job) {
   const list = by('job-facts');
   list.hidden = !job;
   if (!job) return;
+  const facts = job.last_run ? factsOf(job) : [['Last run', 'none on record'], ['Next due', pauseOf(job.pause)]];
+  arrange(list, facts.flat().map((text, index) => {
+    const item = list.children[index] ?? document.createElement(index % 2 ? 'dd' : 'dt');
+    set(item, text);
+    return item;
+  }));
+}
+
+/** The headings and lines about a job that has a record. @param {Record<string, any>} job */
+function factsOf(job) {
   const when = at => `${relative(at)} (${clock(at)})`;
   const where = run => `on ${hostOf(run)}` + (run.duration_ms === null ? '' : `, for ${durationOf(run)}`);
   const {last_run: run, last_success: success, last_failure: failure} = job;
-  const facts = [
+  return [
     ['Last run', [job.summary, when(run.started_at), where(run)]],
     ['Last success', success ? [when(success.started_at), where(success)] : 'none on record'],
     ['Last failure', failure ? [failureOf(failure), when(failure.started_at), where(failure)] : 'none on record'],
     [job.overdue ? 'Was due' : 'Next due', [when(job.due_at), scheduleOf(job), ...skipsOf(job)]],
   ];
-  facts.flat().forEach((text, index) => {
-    set(list.children[index] ?? list.appendChild(document.createElement(index % 2 ? 'dd' : 'dt')), text);
-  });
 }
 
 /** For example "5 m ago", by the server's clock. @param {string} at */
@@ -128,7 +147,7 @@ function fillJob(row, job) {
   const time = at => at ? [relative(at), clock(at)] : ['none'];
   const miss = job.last_miss;
   const cells = [
-    [nameOf(job), nameOf(job)],
+    [nameOf(job)],
     [[job.summary, ...miss ? [`${miss.count} missed, last ${time(miss.last)[0]}`] : []]],
     time(run.started_at),
     [durationOf(run)],
@@ -141,33 +160,29 @@ function fillJob(row, job) {
   row.className = `job ${isUnhealthy(job) ? 'unhealthy' : run.outcome}`;
   const skips = skipsOf(job).join(', ');
   row.classList.toggle('skipping', skips !== '');
-  if (skips) skipRows.set(row, fillSkipRow(skipRows.get(row) ?? document.createElement('tr'), '', skips));
+  if (skips) skipRows.set(row, fillSkipRow(skipRows.get(row) ?? document.createElement('tr'), skips));
   else skipRows.delete(row);
   cells.forEach(([text, title = ''], index) => {
     const cell = row.cells[index] ?? row.insertCell();
-    if (index) set(cell, text);
-    else setName(nameButton(cell, job), text);
+    set(index ? cell : nameButton(cell, job), text);
     cell.title = title;
     cell.dataset.heading = headings[index].textContent;
   });
 }
 
-/** The text spans the columns after the name, because a pause does not fit into one. @param {HTMLTableRowElement} row @param {string} name @param {string} text */
-function fillSkipRow(row, name, text) {
+/** @param {HTMLTableRowElement} row @param {Record<string, any>} job */
+function fillUnrecorded(row, job) {
+  fillSkipRow(row, `no record, ${pauseOf(job.pause)}`);
+  set(nameButton(row.cells[0], job), nameOf(job));
+}
+
+/** The text spans the columns after the name, because a pause does not fit into one. @param {HTMLTableRowElement} row @param {string} text */
+function fillSkipRow(row, text) {
   row.className = 'skips';
-  set(row.cells[0] ?? row.insertCell(), name);
+  if (!row.cells.length) row.insertCell();
   set(row.cells[1] ?? row.insertCell(), text);
   row.cells[1].colSpan = panelRow.cells[0].colSpan - 1;
   return row;
-}
-
-/** A name that does not fit is cut in the middle, because similar names differ at the end. @param {HTMLElement} button @param {string} name */
-function setName(button, name) {
-  if (button.firstChild) return;
-  const letters = [...new Intl.Segmenter().segment(name)].map(it => it.segment);
-  for (const part of letters.length > 16 ? [letters.slice(0, -8), letters.slice(-8)] : [letters]) {
-    set(button.appendChild(document.createElement('span')), part.join(''));
-  }
 }
 
 /** Opens and closes the job's panel. @param {HTMLElement} cell @param {Record<string, any>} job */
@@ -182,8 +197,8 @@ by('find').addEventListener('input', () => {
   drawJobs();
   if (wasOpen && !panelRow.isConnected) choose(null);
 });
-by('all-jobs').onclick = () => {
+by('all-jobs').onclick = () => showMore(by('all-jobs'), by('jobs').closest('table'), () => {
   showsAllJobs = true;
   drawJobs();
-};
+});
 const firstJobs = pollJobs();

@@ -1,4 +1,4 @@
-// Shows what /api/events tells. Time left and time held count on by this browser's own clock, from the
+// Shows what /api/changes tells. Time left and time held count on by this browser's own clock, from the
 // moment a lock was told of: the clocks here and there need not agree.
 'use strict';
 
@@ -15,32 +15,41 @@ let isChosenAmongLocks = false; // a job's lock can be in both tables
 let canEnd = false;
 let scope = ''; // the prefixes that limit what is served, in words
 let frozenAt = null; // while the data is stale, its times stand still
-let events;
+let revision = null; // of the data that is shown
+let hasData = false;
 
-function connect() {
-  events = new EventSource('api/events');
-  events.onmessage = message => take(JSON.parse(message.data));
-  events.onerror = disconnect;
+/**
+ * Sends a request to `leasehold serve`.
+ * @param {string} path @param {RequestInit} options
+ */
+function request(path, {headers, ...options} = {}) {
+  // The page's own address may have a password in it, which fetch refuses.
+  const address = new URL(path, location.origin + location.pathname);
+  return fetch(address, {...options, headers: {...headers, 'X-Requested-With': 'fetch'}});
 }
 
-function disconnect() {
-  events.close();
-  trouble('The connection to leasehold serve is lost, so this data is stale. Reconnecting …');
+/** A server that hangs is noticed soon, but a large answer may take long to arrive. @param {string} path */
+async function get(path) {
+  const silence = new AbortController();
+  const timer = setTimeout(() => silence.abort(), 5000);
+  const signal = AbortSignal.any([silence.signal, AbortSignal.timeout(120_000)]);
+  return request(path, {signal}).finally(() => clearTimeout(timer));
 }
 
-// An EventSource neither notices a server that hangs nor reconnects after a proxy's error page.
-async function heartbeat() {
-  try {
-    await fetch('healthz', {signal: AbortSignal.timeout(5000)});
-    if (events.readyState === EventSource.CLOSED) connect();
-  } catch {
-    disconnect();
-  }
-  setTimeout(heartbeat, 2000);
+// The page polls, because a browser has only six connections to a server, and a stream keeps one for each tab.
+async function pollLocks() {
+  const answer = await get(`api/changes?since=${revision ?? ''}`).catch(() => null);
+  const news = answer?.ok && await answer.json().catch(() => null);
+  setTimeout(pollLocks, news ? 500 : 2000);
+  if (news && news.revision !== revision) take(news);
+  revision = news ? news.revision : null;
+  if (news) return;
+  trouble([401, 403].includes(answer?.status)
+    ? 'Your login is no longer accepted, so this data is stale. Reload the page to log in again.'
+    : 'The connection to leasehold serve is lost, so this data is stale. Reconnecting …');
 }
 
-connect();
-heartbeat();
+document.addEventListener('DOMContentLoaded', pollLocks);
 
 function take(news) {
   const now = performance.now();
@@ -54,7 +63,8 @@ function take(news) {
   }
   for (const name of news.gone ?? []) locks.delete(name);
   for (const lock of news.locks) locks.set(lock.name, {...lock, at: now});
-  const state = news.observed_at ? `Showing the state at ${clock(news.observed_at)}` : 'No data yet';
+  hasData = news.observed_at !== null;
+  const state = hasData ? `Showing the state at ${clock(news.observed_at)}` : 'No data yet';
   const cause = news.slow ? 'It may be stale' : 'The store is unavailable';
   trouble(news.stale && `${state}. ${cause}: ${news.trouble}`);
   draw();
@@ -94,12 +104,19 @@ const orders = {
   waiting: (a, b) => waiting(b) - waiting(a),
 };
 
+/** Returns a test of whether any of some texts matches the filter. */
+function filter() {
+  const fold = text => text.toLowerCase().normalize();
+  const wanted = fold(by('find').value.trim());
+  return texts => !wanted || texts.some(text => fold(text).includes(wanted));
+}
+
+/** The hosts and labels of a lock's holders and waiters. @param {Record<string, any> | undefined} lock */
+const peopleOf = lock => lock ? [...lock.holders, ...lock.waiters].map(it => it.who) : [];
+
 function found() {
-  const text = by('find').value.toLowerCase();
-  const has = lock => lock.name.toLowerCase().includes(text) ||
-    [...lock.holders, ...lock.waiters].some(it => it.who.toLowerCase().includes(text));
-  const all = plainLocks();
-  return (text ? all.filter(has) : all).sort(orders[by('order').value]);
+  const matches = filter();
+  return plainLocks().filter(lock => matches([lock.name, ...peopleOf(lock)])).sort(orders[by('order').value]);
 }
 
 function draw() {
@@ -108,7 +125,7 @@ function draw() {
   rows = new Map(page.map(lock => [lock.name, rows.get(lock.name) ?? newRow(lock)]));
   for (const lock of page) fill(rows.get(lock.name), lock);
   arrange(by('locks'), [...rows.values()]);
-  by('none').hidden = all.length > 0 || frozenAt !== null;
+  by('none').hidden = all.length > 0 || frozenAt !== null || !hasData;
   set(by('none'), whyEmpty());
   const active = [...locks.values()].filter(it => it.holders.some(isActive)).length;
   by('more').hidden = all.length <= shown;
@@ -119,7 +136,7 @@ function draw() {
   const byJobs = active - count.filter(it => it.holders.some(isActive)).length;
   const total = byJobs ? `${active - byJobs} held, ${byJobs} more by running jobs` : `${active} held`;
   const sums = `${total}, ${idle ? `${idle} finished or crashed, ` : ''}${sum} waiting`;
-  set(by('sums'), jobAlert ? `${jobAlert}. Locks: ${sums}` : sums);
+  if (hasData) set(by('sums'), jobAlert ? `${jobAlert}. Locks: ${sums}` : sums);
   by('sums').classList.toggle('unhealthy', Boolean(jobAlert));
   document.title = jobAlert ? `${jobAlert} · ${title}` : title;
 }
@@ -132,7 +149,11 @@ function whyEmpty() {
 
 function newRow(lock) {
   const row = document.createElement('tr');
-  for (let cell = 0; cell < 5; cell++) row.insertCell().className = cell > 1 ? 'number' : '';
+  for (const heading of by('locks').closest('table').tHead.rows[0].cells) {
+    const cell = row.insertCell();
+    cell.className = heading.className;
+    cell.dataset.heading = heading.textContent;
+  }
   const button = document.createElement('button');
   button.type = 'button';
   set(button, nameOf(lock));
@@ -169,11 +190,12 @@ setInterval(() => {
 
 /**
  * Makes `children` those of `parent`, in this order. It leaves alone what is in place, because a move
- * loses the focus and the selection.
+ * loses the focus and the selection. If the focused child is removed, its neighbour gets the focus.
  * @param {Element} parent @param {Element[]} children
  */
 function arrange(parent, children) {
   const [wanted, focused] = [new Set(children), document.activeElement];
+  const index = [...parent.children].findIndex(child => child.contains(focused));
   for (const child of [...parent.children]) {
     if (!wanted.has(child)) child.remove();
   }
@@ -182,7 +204,21 @@ function arrange(parent, children) {
     if (child === place) place = place.nextElementSibling;
     else parent.insertBefore(child, place);
   }
-  if (focused !== document.activeElement) focused?.focus({preventScroll: true});
+  if (focused === document.activeElement) return;
+  const neighbour = children.slice(0, index + 1).map(child => child.querySelector('button')).findLast(Boolean);
+  const next = focused.isConnected ? focused : neighbour ?? parent.closest('section');
+  next.focus({preventScroll: true});
+}
+
+/**
+ * Calls `reveal`, which adds rows to `table`. If `button` had the focus, the first new row gets it.
+ * @param {HTMLElement} button @param {Element} table @param {() => void} reveal
+ */
+function showMore(button, table, reveal) {
+  const hadFocus = button === document.activeElement;
+  const old = new Set(table.querySelectorAll('button'));
+  reveal();
+  if (hadFocus) [...table.querySelectorAll('button')].find(it => !old.has(it))?.focus();
 }
 
 /** A name as it is, or quoted as in the CLI if it could be mistaken for another. @param {Record<string, any>} it */
@@ -218,8 +254,14 @@ by('find').oninput = by('order').onchange = () => {
   draw();
 };
 document.querySelector('[role=search]').onsubmit = submit => submit.preventDefault();
-by('more').onclick = () => {
+by('more').onclick = () => showMore(by('more'), by('locks'), () => {
   shown += STEP;
   draw();
-};
+});
+// Whatever gets the focus is scrolled clear of the part of the header that stays in view.
+const headerSize = new ResizeObserver(() => {
+  const height = document.querySelector('header').offsetHeight || by('notices').offsetHeight;
+  document.body.style.setProperty('--header', `${height}px`);
+});
+for (const part of document.querySelectorAll('header, #notices')) headerSize.observe(part);
 new IntersectionObserver(([seen]) => seen.isIntersecting && by('more').click()).observe(by('more'));

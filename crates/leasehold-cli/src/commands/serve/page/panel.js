@@ -27,7 +27,7 @@ function nameInAddress() {
 
 function followAddress() {
   const name = nameInAddress();
-  const opener = (panelRow.isConnected ? jobRows : rows).get(chosen)?.querySelector('button');
+  const opener = (panelRow.isConnected ? rowOfJob(chosen) : rows.get(chosen))?.querySelector('button');
   const hadFocus = by('one').contains(document.activeElement);
   if (name !== chosen) by('one').hidden = true;
   chosen = name;
@@ -36,26 +36,26 @@ function followAddress() {
   drawJobs();
   wantsFocus = name !== null;
   if (name !== null) look();
-  else if (hadFocus) opener?.focus({preventScroll: true});
+  else if (hadFocus) (opener?.isConnected ? opener : by('all-locks')).focus({preventScroll: true});
 }
 
 // ---- the panel
 
 async function look() {
-  const [request, name] = [++requests, chosen];
-  const lock = await fetch(`api/lock?name=${encodeURIComponent(name)}`)
+  const [number, name] = [++requests, chosen];
+  const lock = await request(`api/lock?name=${encodeURIComponent(name)}`)
     .then(answer => answer.json())
     .catch(() => null);
   await firstJobs; // they decide where the panel is
-  // A lost connection is reported by the heartbeat, and the panel is drawn again when it is back.
-  if (request !== requests || name !== chosen || !lock) return;
+  // A lost connection is reported by page.js, and the panel is drawn again when it is back.
+  if (number !== requests || name !== chosen || !lock) return;
   by('one').hidden = false;
   by('one').classList.toggle('refused', 'error' in lock);
   detail = lock.error ? null : {...lock, at: performance.now()};
   set(by('one-name'), detail ? nameOf(lock) : name);
   set(by('summary'), lock.error ?? (isShared(lock) ? lock.summary : ''));
   if (detail) {
-    drawHolders(lock);
+    drawHolders(detail);
     drawWaiters(lock);
     timeline(detail);
     past(lock.history.map(untilStop));
@@ -105,12 +105,34 @@ function drawHolders(lock) {
   });
   const items = drawList(by('holders'), entries.length ? entries : NOBODY);
   lock.holders.forEach((holder, index) => {
-    if (!canEnd || items[index].querySelector('button')) return;
-    const end = items[index].appendChild(document.createElement('button'));
-    end.type = 'button';
-    end.textContent = 'Release …';
-    end.setAttribute('aria-label', `Force-release the lock of ${holder.who}`);
-    end.onclick = () => ask(lock, holder);
+    if (items[index].querySelector('.age')) return;
+    items[index].appendChild(document.createElement('small')).className = 'age';
+    if (canEnd) items[index].append(releaseButton(lock, holder));
+  });
+  drawAges(lock);
+}
+
+/** @param {Record<string, any>} lock @param {Record<string, any>} holder */
+function releaseButton(lock, holder) {
+  const button = document.createElement('button');
+  button.type = 'button';
+  button.textContent = 'Release …';
+  button.setAttribute('aria-label', `Force-release the lock of ${holder.who}`);
+  button.onclick = () => ask(lock, holder);
+  return button;
+}
+
+/**
+ * Says since when each holder has the lock. The history knows that better than a database or a bucket does.
+ * @param {Record<string, any>} lock
+ */
+function drawAges(lock) {
+  by('holders').querySelectorAll('.age').forEach((line, index) => {
+    const holder = lock.holders[index];
+    const hold = isActive(holder) && lock.history.findLast(it => it.what === 'hold' && it.owner === holder.owner);
+    if (!hold) return set(line, '');
+    const age = span(Date.parse(lock.observed_at) + since(lock) - Date.parse(hold.from));
+    set(line, `held for ${hold.began_earlier ? 'over ' : ''}${age}, since ${startOf(hold)}`);
   });
 }
 
@@ -128,6 +150,9 @@ const ENDS = {
   hold: {open: 'holding', gone: 'held', unknown: 'held, then not observed', expired: 'lease expired', kept: 'finished'},
   wait: {open: 'waiting', gone: 'waited', unknown: 'waited, then not observed', acquired: 'waited, then acquired'},
 };
+
+/** @param {Record<string, any>} span */
+const startOf = span => (span.began_earlier ? 'before ' : '') + clock(span.from);
 
 // A hold is shown until its work ended, without the minimum hold that follows.
 /** @param {Record<string, any>} span */
@@ -174,7 +199,7 @@ function past(spans) {
   drawList(by('history'), spans.toReversed().slice(0, 30).map(it => {
     const how = ENDS[it.what][it.end ?? 'open'] ?? it.end;
     const text = !it.forced ? how : it.stopped ? `${how}, force-released` : 'force-released';
-    const from = (it.began_earlier ? 'before ' : '') + clock(it.from);
+    const from = startOf(it);
     const small = it.to ? `${from} – ${it.stopped_earlier ? 'before ' : ''}${clock(it.to)}` : `since ${from}`;
     return {key: `${it.what} ${it.owner} ${it.from}`, text: `${it.who}: ${text}`, small, kind: it.end ?? ''};
   }));
@@ -196,6 +221,7 @@ function ask(lock, holder) {
 /** @param {string} answer */
 function drawDialog(answer) {
   const isBusy = underWay.has(victim.body);
+  if (isBusy && document.activeElement === by('end')) by('cancel').focus();
   by('end').disabled = isBusy;
   set(by('cancel'), isBusy ? 'Close' : 'Cancel');
   set(by('answer'), isBusy ? 'The holder is being asked to stop. This cannot be cancelled.' : answer);
@@ -205,10 +231,11 @@ function drawDialog(answer) {
 async function forceRelease(body) {
   try {
     const headers = {'X-Leasehold-Secret': encodeURIComponent(by('secret').value)};
-    const answer = await fetch('api/end', {method: 'POST', headers, body});
+    const answer = await request('api/end', {method: 'POST', headers, body});
     if (answer.status === 401) return 'The secret is wrong.';
     const {ended, error} = await answer.json();
-    return error ?? (ended ? null : 'It no longer holds the lock.');
+    if (error) return `${error[0].toUpperCase()}${error.slice(1)}.`;
+    return ended ? null : 'It no longer holds the lock.';
   } catch {
     return 'No answer came, so the lock may or may not be released.';
   }
@@ -234,9 +261,12 @@ by('sure').querySelector('form').onsubmit = async submit => {
 // ---- events
 
 by('cancel').onclick = () => by('sure').close();
+// The button that opened the dialog may be gone.
+by('sure').onclose = () => by('one').contains(document.activeElement) || by('one-name').focus({preventScroll: true});
 by('close').onclick = () => choose(null);
 by('outcome').lastElementChild.onclick = () => {
   by('outcome').hidden = true;
+  by(by('one').hidden ? 'all-locks' : 'one-name').focus({preventScroll: true});
 };
 document.onkeydown = key => {
   const types = key.target.matches('input, select');
@@ -247,7 +277,11 @@ document.onkeydown = key => {
     choose(null);
   }
 };
-setInterval(() => detail && timeline(detail), 1000);
+setInterval(() => {
+  if (!detail) return;
+  drawAges(detail);
+  timeline(detail);
+}, 1000);
 // By then jobs.js has run.
 document.addEventListener('DOMContentLoaded', () => {
   // It also fires when somebody changes the address.

@@ -1,0 +1,99 @@
+//! How a browser gets to the dashboard: logins, and several tabs.
+
+use std::fs;
+
+use super::{acquire, open, wait_for_panel, wait_for_text};
+use crate::{browser::Browser, kit::Store, serve::Page};
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn an_address_with_the_secret_in_it_opens_a_working_page() {
+    let store = &Store::new();
+    acquire(store, "j");
+    store.ask("run job --once-per 1d -- true".split(' '));
+    let page = Page::with_secret(store, "s");
+    let browser = &mut Browser::start(1280, 760);
+    browser.open(&format!("http://me:s@{}/", page.address));
+    browser.wait_for("rows.size === 1 && jobRows.size === 1 && by('trouble').hidden");
+    browser.click("#locks button");
+    wait_for_panel(browser, "j");
+    browser.click("#holders button");
+    browser.write("s");
+    browser.click("#end");
+    browser.wait_for("rows.size === 0");
+    assert!(!store.is_held("j"));
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn more_tabs_than_a_browser_has_connections_all_work() {
+    let store = &Store::new();
+    acquire(store, "j");
+    let page = Page::start(store, &[]);
+    let browser = &mut open(&page, 800, "");
+    for _ in 0..6 {
+        browser.wait_for("rows.size === 1");
+        browser.run(
+            "new MutationObserver(() => localStorage.trouble = by('trouble').textContent)
+                .observe(by('trouble'), {childList: true})",
+        );
+        browser.new_tab(800, 600);
+        browser.open(&format!("http://{}/", page.address));
+    }
+    browser.wait_for("rows.size === 1");
+    browser.click("#locks button");
+    wait_for_panel(browser, "j");
+    acquire(store, "later");
+    browser.wait_for("rows.size === 2");
+    assert_eq!(browser.run("localStorage.trouble ?? 'none'"), "none");
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn a_changed_secret_asks_for_a_new_login() {
+    let store = &Store::new();
+    acquire(store, "j");
+    let port = leasehold_testkit::servers::Port::reserve();
+    let serve = |secret: &str| {
+        let path = store.path().join("secret");
+        fs::write(&path, secret).unwrap();
+        let address = port.address().to_string();
+        let file = path.to_str().unwrap();
+        Page::of(store.start(["serve", "--listen", &address, "--secret-file", file]))
+    };
+    let old = serve("old");
+    let browser = &mut Browser::start(1280, 760);
+    browser.log_in(&old.address, "old");
+    browser.wait_for("rows.size === 1");
+    drop(old);
+    wait_for_text(browser, "trouble", "Reconnecting");
+    let new = serve("new");
+    wait_for_text(browser, "trouble", "log in again");
+    browser.log_in(&new.address, "new");
+    browser.wait_for("rows.size === 1 && by('trouble').hidden");
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn the_dialog_says_plainly_what_is_wrong_with_a_secret() {
+    let store = &Store::new();
+    acquire(store, "j");
+    let page = Page::with_secret(store, "s");
+    let browser = &mut Browser::start(1280, 760);
+    browser.log_in(&page.address, "s");
+    browser.wait_for("rows.size === 1");
+    browser.click("#locks button");
+    wait_for_panel(browser, "j");
+    browser.click("#holders button");
+    for (secret, answer) in [("x", r"^The secret is wrong\.$"), ("s ", "white space")] {
+        browser.run("by('secret').select()");
+        browser.write(secret);
+        browser.click("#end");
+        wait_for_text(browser, "answer", answer);
+        assert_eq!(
+            browser.run("by('sure').contains(document.activeElement)"),
+            true
+        );
+    }
+    assert!(store.is_held("j"));
+}
