@@ -93,7 +93,7 @@ public final class Fences {
     }
     boolean isInside = !db.getAutoCommit();
     // On MySQL it matters whether the transaction has begun, which only the server knows.
-    Boolean known = isInside && dialect.equals("mysql") ? null : Boolean.valueOf(isInside);
+    Boolean known = (isInside && dialect.equals("mysql")) ? null : Boolean.valueOf(isInside);
     SqlFence.get().claim(db, known, request, ClaimOption.byName(options));
   }
 
