@@ -104,8 +104,8 @@ fn python_transactions() {
     run(unittest(&RedisServer::start(), &PostgresServer::start())
         .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
         .args(["transactions_django", "transactions_kept"])
-        .args(["transactions_sqlalchemy", "transactions_process"])
-        .arg("earlier_reads"));
+        .args(["transactions_sqlalchemy", "transactions_asyncio"])
+        .args(["transactions_process", "earlier_reads"]));
 }
 
 #[test]

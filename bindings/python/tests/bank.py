@@ -27,6 +27,9 @@ class Account(Base):
     lazy = deferred(sa.select(sa.literal(1)).scalar_subquery())
 
 
+DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
+
+
 class Bank(Case):
     database, driver = POSTGRES, "postgresql+psycopg"
 

@@ -9,12 +9,10 @@ import redis.asyncio
 import sqlalchemy as sa
 from redis.exceptions import LockError
 
-from bank import Account, Bank
+from bank import DEPOSIT, Bank
 from leasehold import Busy, Lost
 from leasehold.redis import AsyncLock, Lock
 from support import REDIS, TIMEOUT, until
-
-DEPOSIT = sa.update(Account).values(balance=Account.balance + 1)
 
 
 class Process(Bank):

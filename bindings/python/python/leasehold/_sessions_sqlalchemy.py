@@ -12,7 +12,7 @@ from ._connection import test_stores
 from ._holds import Hold, open_holds
 from ._hooks import wrap
 from ._transactions import Transactions, await_releases
-from ._transactions_sqlalchemy import Changes, current_changes, roots
+from ._transactions_sqlalchemy import Changes, current_changes, database_of, roots
 
 sessions = Transactions(Changes)
 
@@ -45,6 +45,7 @@ def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
 def _keep_for_changes(hold: Hold, used: WeakSet[Any]) -> None:
     for session in used:
         if _has_changes(session) and not (changes := sessions.of(session)).is_claimed(hold):
+            changes.database = session.bind and database_of(session.bind)
             changes.keep([hold])
 
 

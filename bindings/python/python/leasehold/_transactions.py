@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, NamedTuple, Protocol
@@ -60,30 +60,32 @@ class Transaction:
         self.last_use = 0.0
         self._read_old_snapshot: frozenset[Hold] = frozenset()
         self._missed_writes: frozenset[Hold] = frozenset()
-        self._savepoints: dict[str, tuple[frozenset[Hold], Set[Hold]]] = {}
-        """What it had claimed, and which open locks it kept."""
+        self._claimed_at_savepoint: dict[str, frozenset[Hold]] = {}
+        self._written_before_savepoint: set[Hold] = set()
 
     def run[T](self, statement: Statement, holds: list[Hold], execute: Callable[[], T]) -> T:
         """Execute a statement under `holds`."""
         sql = statement.sql
         needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
         kind = kind_of(sql) if needs_kind else None
+        if kind in (Kind.READ, Kind.WRITE):
+            self._look_for_hidden_writes(sql, holds)
         if kind is Kind.WRITE:
             # First, because a block can end while another thread still runs its statement.
-            self._note_write(statement, set(holds) - self.claimed)
-        elif kind is Kind.READ:
-            self._note_read(statement, holds)
+            self._note_write(statement, set(holds))
+        elif kind is Kind.READ and statement.is_mysql and reads_rows(sql) and not locks_rows(sql):
+            self._note_snapshot(holds)
         with self:
             result = execute()
         if kind is Kind.CLAIM:
             self._note_claim(statement.parameters, holds)
-        elif kind is Kind.SAVEPOINT and (self.claimed or self.holds):
-            self._savepoints[savepoint_name(sql)] = self.claimed, self.holds.keys() & holds
+        elif kind is Kind.SAVEPOINT:
+            self._written_before_savepoint |= self.holds.keys() & holds
+            if self.claimed:
+                self._claimed_at_savepoint[savepoint_name(sql)] = self.claimed
         elif kind is Kind.ROLLBACK and self.claimed:
-            # A claim ends with its savepoint, and the writes before that need their locks again.
-            claimed, written = self._savepoints.get(savepoint_name(sql), (frozenset(), ()))
-            self.claimed &= claimed
-            self.keep(written)
+            # A claim ends with its savepoint.
+            self.claimed &= self._claimed_at_savepoint.get(savepoint_name(sql), frozenset())
         return result
 
     def __enter__(self) -> None:
@@ -99,7 +101,7 @@ class Transaction:
 
     def _note_write(self, statement: Statement, holds: set[Hold]) -> None:
         database, connection, *_ = statement
-        new = holds.difference(self.holds)
+        new = holds.difference(self.holds) - self.claimed
         has_missed = not holds.isdisjoint(self._missed_writes)
         is_stale = not self.claimed and not holds.isdisjoint(self._read_old_snapshot)
         if not (new or has_missed or is_stale):
@@ -116,20 +118,18 @@ class Transaction:
             if database.keeps_snapshot(connection):
                 self.refusal = _old_snapshot
 
-    def _note_read(self, statement: Statement, holds: list[Hold]) -> None:
-        taken_again = list(filter(_has_outlived_a_block, holds))
-        if not ((taken_again or statement.is_mysql) and reads_rows(statement.sql)):
-            return
-        # The calls of a thread pool can share a context, and so take each other's locks again.
-        for hold in taken_again:
+    def _look_for_hidden_writes(self, sql: str, holds: list[Hold]) -> None:
+        """The calls of a thread pool can share a context, and so take each other's locks again."""
+        for hold in filter(_has_outlived_a_block, holds):
             if any(it._keeps(hold) and it.is_hidden_from(self) for it in hold.users):
-                self._missed_writes |= {hold}
-        if statement.is_mysql and not locks_rows(statement.sql):
-            if self.snapshot is None:
-                self.snapshot = next(ticks)
-            # Of nested locks, any may be the one that protects the rows.
-            if all(self.snapshot < it.granted_at for it in filter(Hold.is_held, holds)):
-                self._read_old_snapshot = frozenset(filter(Hold.is_held, holds))
+                self._missed_writes |= {hold} if reads_rows(sql) else set()
+
+    def _note_snapshot(self, holds: list[Hold]) -> None:
+        if self.snapshot is None:
+            self.snapshot = next(ticks)
+        # Of nested locks, any may be the one that protects the rows.
+        if all(self.snapshot < it.granted_at for it in filter(Hold.is_held, holds)):
+            self._read_old_snapshot = frozenset(filter(Hold.is_held, holds))
 
     def _note_claim(self, parameters: Any, holds: list[Hold]) -> None:
         """It may name another resource than the lock, but has the lock's token."""
@@ -138,8 +138,8 @@ class Transaction:
         covered = [it for it in holds if not texts.isdisjoint(map(str, it.tokens().values()))]
         with mutex:
             self.claimed = frozenset(it for it in (*self.claimed, *covered) if it.is_open)
-            for hold in covered:
-                # The claim does not cover the writes of an earlier block.
+            # It covers neither an earlier block, nor a write that can outlast its savepoint.
+            for hold in set(covered) - self._written_before_savepoint:
                 if hold in self.holds and not self._keeps(hold):
                     del self.holds[hold]
                     hold.users -= {self}

@@ -25,10 +25,10 @@ class Root(Transaction):
 
     has_begin = False
     """Whether SQLite was in a transaction before the outermost savepoint."""
-    url: object = None
+    database: object = None
 
     def is_hidden_from(self, reader: Transaction) -> bool:
-        return reader is not self and isinstance(reader, Root) and reader.url == self.url
+        return reader is not self and isinstance(reader, Root) and reader.database == self.database
 
 
 class Changes(Transaction):
@@ -37,18 +37,26 @@ class Changes(Transaction):
     def __init__(self) -> None:
         super().__init__()
         self.roots: set[Root] = set()
+        self.database: object = None
+        """That of the session's bind, if it has one."""
 
     def is_claimed(self, hold: Hold) -> bool:
         return any(hold in it.claimed for it in self.roots.copy())
 
     def is_hidden_from(self, reader: Transaction) -> bool:
-        own = self.roots.copy()
-        return reader not in own and (not own or any(it.is_hidden_from(reader) for it in own))
+        if not isinstance(reader, Root) or reader in self.roots:
+            return False
+        return self.database in (None, reader.database)
 
 
 roots = Transactions(Root)
 current_changes: ContextVar[Changes | None] = ContextVar("leasehold.changes", default=None)
 """Those of the session whose method is running, if it has to do with a lock."""
+
+
+def database_of(bind: Any) -> object:
+    url = bind.engine.url
+    return url.get_backend_name(), url.host, url.port, url.database
 
 
 def is_autocommit(connection: Any) -> bool:
@@ -101,7 +109,7 @@ def _execute(
         transaction.snapshot = -1
     if changes:
         changes.roots.add(transaction)
-    transaction.url = connection.engine.url
+    transaction.database = database_of(connection)
     # A listener may have put a comment before it. The query for a default has no original text.
     sql = getattr(context, "statement", None) or statement
     parameters = args[0] if len(args) == 2 else None
