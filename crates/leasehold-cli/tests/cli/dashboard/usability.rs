@@ -208,7 +208,7 @@ fn stale_data_stays_readable() {
     let mut server = RedisServer::start();
     let store = &Store::at(&server.url());
     acquire(store, "j");
-    run_job(store, "job", "job");
+    store.ask("run job --cron @daily --timezone UTC --now -- true".split(' '));
     store.ask("run failing --once-per 1d -- false".split(' '));
     store.ask("jobs --pause job --for 1h".split(' '));
     let page = Page::start(store, &[]);
