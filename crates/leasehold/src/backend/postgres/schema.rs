@@ -135,6 +135,13 @@ const RULES: [Rule; 8] = [
 /// defaults of Leasehold and of Prisma, which nobody has chosen.
 pub(super) fn definition(schema: &str, tag: i64) -> String {
     let rules = RULES.map(|it| format!("({}) IS TRUE", it.holds)).join(", ");
+    // `to_regclass` fails without `USAGE` on the schema, which matters only if the table is there.
+    let [locks, numbers] = ["locks", "numbers"].map(|it| {
+        format!(
+            "to_regclass((SELECT '{schema}.{it}' FROM pg_class WHERE relname = '{it}' \
+             AND relnamespace = to_regnamespace('{schema}')))"
+        )
+    });
     format!(
         "SELECT {tag}::int8, quote_ident(current_user), \
          has_table_privilege(locks.oid, 'INSERT') AND has_table_privilege(locks.oid, 'UPDATE'), \
@@ -146,10 +153,10 @@ pub(super) fn definition(schema: &str, tag: i64) -> String {
          OR ARRAY['{schema}', it.relnamespace::regnamespace::text] <@ '{{leasehold,public}}')), \
          {rules} FROM pg_class AS locks \
          LEFT JOIN pg_attribute AS name ON attrelid = locks.oid AND attname = 'name' \
-         LEFT JOIN pg_sequence ON seqrelid = to_regclass('{schema}.numbers'), \
+         LEFT JOIN pg_sequence ON seqrelid = {numbers}, \
          LATERAL (SELECT jsonb_object_agg(attname, format_type(atttypid, NULL)) AS types \
          FROM pg_attribute WHERE attrelid = locks.oid) AS columns \
-         WHERE locks.oid = to_regclass('{schema}.locks')"
+         WHERE locks.oid = {locks}"
     )
 }
 

@@ -60,6 +60,9 @@ async fn a_role_that_may_only_create_in_public_is_told_to_choose_a_schema() {
     assert!(hint.contains("LEASEHOLD_SCHEMA"), "{hint}");
     connect(&format!("{url}&leasehold_schema=public")).await;
     lock_and_release(&connect(&url).await, "x").await;
+    // An empty schema that the role may not use changes nothing.
+    db.run("CREATE SCHEMA leasehold").await;
+    lock_and_release(&connect(&url).await, "x").await;
     assert_eq!(db.schemas_with_a_table().await, "public");
 }
 
