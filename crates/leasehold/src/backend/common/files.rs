@@ -59,9 +59,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 /// The text in a file, without a byte-order mark. It is UTF-8, unless that mark says UTF-16, as
 /// Windows PowerShell's does. What is invalid becomes U+FFFD.
 pub(crate) fn text(bytes: &[u8]) -> String {
+    // An odd last byte of UTF-16 is a newline that some tool has appended.
+    let even = |rest: &[u8]| ..rest.len() & !1;
     match bytes {
-        [0xff, 0xfe, rest @ ..] => String::from_utf16le_lossy(rest),
-        [0xfe, 0xff, rest @ ..] => String::from_utf16be_lossy(rest),
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le_lossy(&rest[even(rest)]),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be_lossy(&rest[even(rest)]),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     }
 }
@@ -122,4 +124,13 @@ fn bounded(path: &Path) -> io::Result<Vec<u8>> {
 fn refused(path: &Path, error: &io::Error) -> Failure {
     Failure::invalid(format!("cannot read {path:?}: {error}"))
         .with_hint("certificate and credential files must be readable, and at most 4 MiB")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_newline_that_was_appended_to_utf16_is_ignored() {
+        assert_eq!(super::text(b"\xff\xfea\0\n"), "a");
+        assert_eq!(super::text(b"\xfe\xff\0a\n"), "a");
+    }
 }
