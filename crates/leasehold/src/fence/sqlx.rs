@@ -73,8 +73,9 @@ where
 /// # Errors
 ///
 /// The work's own, those of [`Lock::acquire`] and of [`claim`], and [`Error::Lost`]. After each of
-/// them, nothing was committed. The driver's error can come from the commit, whose outcome is
-/// unknown if the connection has failed.
+/// them, the transaction is rolled back. The driver's error can come from the commit, whose outcome
+/// is unknown if the connection has failed. If the work ignores a deadlock on MySQL, the call fails,
+/// but the work's later statements have run outside the transaction.
 ///
 /// # Cancel safety
 ///

@@ -207,8 +207,8 @@ impl Request {
                     "under REPEATABLE READ, this transaction reads rows from before the last \
                      claim of {name:?}"
                 );
-                let hint = "roll it back; take the lock before the transaction begins and claim \
-                            first, or use READ COMMITTED";
+                let hint = "roll it back; take the locks before the transaction begins and claim \
+                            them first, in one call, or use READ COMMITTED";
                 return Err(Error::invalid(reason, hint).into());
             }
         }

@@ -53,8 +53,8 @@ const CERTIFICATES: &Causes = &[
     (
         "CaUsedAsEndEntity",
         "the CA file does not vouch for the server, whose certificate is self-signed or a CA's own",
-        "name that certificate itself as the CA file: ?ca= (Redis, etcd, ZooKeeper), \
-         ?sslrootcert= (SQL) or SSL_CERT_FILE; or have your CA issue one with CA:FALSE",
+        "name that certificate itself as the CA file: ?ca= (Redis, etcd, ZooKeeper) or \
+         ?sslrootcert= (SQL); or have your CA issue one with CA:FALSE",
     ),
     (
         "UnsupportedCertVersion",

@@ -146,8 +146,8 @@ fn cleartext_message(password: &str) -> Vec<u8> {
 fn cleartext_refused() -> Failure {
     let message = "the server asks for a cleartext password, and it is not verified";
     Failure::new(ErrorKind::Denied, Sent::No, message).with_hint(
-        "set sslmode=verify-full in the URL or PGSSLMODE; on a trusted network set \
-         sslmode=require, or sslmode=disable for a local proxy",
+        "set sslmode=verify-full in the URL, or in PGSSLMODE unless it is a jdbc: URL; on a trusted \
+         network set sslmode=require, or sslmode=disable for a local proxy",
     )
 }
 
