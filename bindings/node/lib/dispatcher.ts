@@ -11,7 +11,10 @@ export function warn(message: string): void {
 /** @internal */
 class Dispatcher {
   readonly callbacks = new Map<number, (completion: Completion) => void>()
-  readonly host: Host = new addon.Host(() => this.#dispatch())
+  // The callback keeps no process alive, and `hasRef` tells that to `jest --detectOpenHandles`.
+  readonly host: Host = new addon.Host(
+    Object.assign(() => this.#dispatch(), { hasRef: () => false }),
+  )
   logger: (record: LogRecord) => void = (record) => warn(record.message)
   isVerbose = false
   /** The open stores of `leasehold/testing`. The last one receives the calls of every client. */

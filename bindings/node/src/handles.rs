@@ -12,13 +12,9 @@ use std::{
 };
 
 use leasehold_bindings::{Call, Guard, Output};
-use napi::{
-    Error, Result, Status,
-    threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode::NonBlocking},
-};
+use napi::{Error, Result};
 
-/// Asks JavaScript to [`drain`](Handles::drain). It is weak: it does not keep the event loop alive.
-pub(crate) type Callback = ThreadsafeFunction<(), (), (), Status, false, true>;
+use crate::callback::Callback;
 
 /// Identifies a call, and then the guard that it has produced. It never repeats.
 pub(crate) type Key = i64;
@@ -45,6 +41,7 @@ struct Pending {
 /// The completion queue, to which the background thread adds.
 struct Woken {
     keys: Mutex<Vec<Key>>,
+    /// Asks JavaScript to [`drain`](Handles::drain).
     callback: Callback,
 }
 
@@ -130,11 +127,11 @@ impl Wake for Post {
         let is_first = keys.len() == 1;
         drop(keys);
         if is_first {
-            self.0.callback.call((), NonBlocking);
+            self.0.callback.call();
         }
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,11 +11,15 @@
 use std::sync::Arc;
 
 use leasehold_bindings::{self as common, Failure, Guard, Language};
-use napi::{Env, Error, Result};
+use napi::{Env, Error, Result, bindgen_prelude::Function};
 use napi_derive::napi;
 
-use self::handles::{Callback, Handles, Key};
+use self::{
+    callback::Callback,
+    handles::{Handles, Key},
+};
 
+mod callback;
 mod handles;
 
 fn throw(failure: Failure) -> Error {
@@ -28,7 +32,8 @@ pub struct Host(Arc<common::Host>, Arc<Handles>);
 #[napi]
 impl Host {
     #[napi(constructor, catch_unwind)]
-    pub fn new(env: &Env, callback: Callback) -> Result<Self> {
+    pub fn new(env: &Env, on_ready: Function<'_, (), ()>) -> Result<Self> {
+        let callback = Callback::new(env, on_ready)?;
         let host = Arc::new(common::Host::new(Language::JavaScript));
         // A worker that is terminated runs no more JavaScript.
         env.add_env_cleanup_hook(Arc::clone(&host), |host| host.close())?;

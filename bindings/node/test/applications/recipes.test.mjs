@@ -243,6 +243,21 @@ test('the sample tests pass, and leave the real store alone', async (t) => {
   assert.deepEqual(await locks.list('daily-report'), [])
 })
 
+test('Jest finds no open handle', async (t) => {
+  const cwd = await project(t, [])
+  fs.writeFileSync(
+    `${cwd}/lock.test.js`,
+    `test('locks', async () => {
+      const locks = require('leasehold').connect('memory:', { onEvent() {} })
+      await locks.lock('a').run(() => {})
+      await locks.close()
+    }, 60_000)`,
+  )
+  const { stdout, stderr } = await tool(cwd, '.bin/jest', ['--detectOpenHandles'])
+  assert.match(stderr, /Tests: +1 passed/)
+  assert.doesNotMatch(stdout + stderr, /open handle/)
+})
+
 test('a unique BullMQ job is done once through failures and a killed worker', async (t) => {
   const cwd = await project(t, ['exports.ts'])
   await tsc(cwd, '--module nodenext exports.ts')
