@@ -120,12 +120,6 @@ impl Host {
             block_on(async { closing.collect::<JoinSet<_>>().join_all().await });
         }
     }
-
-    /// The duration `name` among `options`, in the host's unit, for an option that the host applies.
-    pub fn duration(&self, name: &str, options: &str) -> Result<f64> {
-        let span = Options::parse(self.language, options, &[name])?.required_duration(name)?;
-        Ok(self.language.number(span))
-    }
 }
 
 fn builder(given: &Options) -> Result<ClientBuilder> {

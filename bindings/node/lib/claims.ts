@@ -29,7 +29,6 @@ export function isGuard(value: unknown): value is Guard {
   return typeof (value as Guard | undefined)?.fencingTokens === 'object'
 }
 
-/** Every language claims in this order, so that two multi-locks cannot deadlock. */
 export function tokensOf(guard: unknown): [string, number][] {
   const given = isGuard(guard) ? guard.fencingTokens : guard
   const tokens = tag(given) === 'Object' ? Object.entries(given as object) : []
@@ -42,7 +41,7 @@ export function tokensOf(guard: unknown): [string, number][] {
     if (!Number.isInteger(token) || token < 1 || token > 2 ** 53)
       throw new Invalid(`${token} is not a fencing token: they range from 1 to 2^53`)
   }
-  return tokens.sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
+  return tokens
 }
 
 /** Call it after the claim, because `Stale` says more than `Lost`. */

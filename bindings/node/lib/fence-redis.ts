@@ -3,9 +3,9 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { isUint8Array } from 'node:util/types'
-import { ADMIT } from './admit'
 import { kindOf } from './arguments'
 import { checkHeld, invalid, Stale, tokensOf } from './claims'
+import { dispatcher } from './dispatcher'
 import type { Guard } from './guard'
 
 /** A client of ioredis or node-redis, without a `keyPrefix`. */
@@ -99,6 +99,7 @@ const STRINGS_AS_BUFFERS = { 36: Buffer, 43: Buffer }
  */
 const idleCallers: { id: string; calls: number }[] = []
 
+const ADMIT = dispatcher.host.redisScript()
 let sha: string | undefined
 
 async function admit(client: Driver, call: ScriptCall): Promise<unknown> {

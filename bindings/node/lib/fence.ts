@@ -2,5 +2,5 @@
 
 export { Stale } from './claims'
 export { claimRedis, type RedisClaim, type RedisCommand } from './fence-redis'
-export { type ClaimOptions, claim, createTable, statements } from './fence-sql'
+export { type ClaimOptions, claim, createTable } from './fence-sql'
 export type { Connection, QueryCallback } from './sessions'

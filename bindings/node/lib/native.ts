@@ -5,8 +5,6 @@ import { platform } from './platform'
 
 export interface Host {
   connect(url: string | null, options: string, environment: string): Client
-  /** The option `name` among `options`, in milliseconds. The name is in snake case. */
-  duration(name: string, options: string): number
   /** Takes a `ClaimRequest`, and validates the user's `checkIsolation` and `idleTimeout`. */
   claim(request: string, options: string): Steps
   createTable(dialect: string): Steps
@@ -113,9 +111,7 @@ export type Outcome = {
 
 /** A statement to run, the end, or the end with the last statement's error. */
 export type Step =
-  | [sql: string, values: (string | number | { bytes: string })[]]
-  | 'done'
-  | 'rethrow'
+  [sql: string, values: (string | number | { bytes: string })[]] | 'done' | 'rethrow'
 
 export const addon = load()
 

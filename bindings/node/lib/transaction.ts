@@ -3,7 +3,7 @@
 import { checkWork, entries } from './arguments'
 import { type Body, openTransaction } from './begin'
 import { invalid, tokensOf } from './claims'
-import { type ClaimOptions, claimFirst } from './fence-sql'
+import { type ClaimOptions, claimOn } from './fence-sql'
 import type { Guard } from './guard'
 import type { Lock } from './lock'
 import { type Session, sessionOf } from './sessions'
@@ -87,7 +87,7 @@ export async function transaction<Db, T>(
     const begin = (body: Body) => transact(body, transactionOptions)
     const ended: Promise<T> = resultOf(begin, async (tx) => {
       const session = sessionOf(tx)
-      await claimFirst(session, guard, { idleTimeout })
+      await claimOn(session, guard, { idleTimeout }, true)
       const result = await work(tx as TransactionOf<Db>, guard, signal)
       await refuseUnfinished(result)
       await session.flush?.()

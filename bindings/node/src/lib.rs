@@ -54,11 +54,6 @@ impl Host {
     }
 
     #[napi(catch_unwind)]
-    pub fn duration(&self, name: String, options: String) -> Result<f64> {
-        self.0.duration(&name, &options).map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
     pub fn claim(&self, request: String, options: String) -> Result<Steps> {
         let steps = common::Steps::claim(Language::JavaScript, &request, &options);
         steps.map(Steps).map_err(throw)

@@ -10,7 +10,6 @@ import { connect, Invalid } from 'leasehold'
 import { claimRedis, claim as claimSql, Stale } from 'leasehold/fence'
 import nodeRedis from 'redis'
 import nodeRedis4 from 'redis-4'
-import { ADMIT } from '../../dist/admit.js'
 import { exec, redis as url } from '../support.mjs'
 
 const seed = process.env.LEASEHOLD_TEST_CLUSTER
@@ -151,10 +150,6 @@ test('no command runs if one is malformed', async () => {
     await assert.rejects(claim.run(['RPUSH', key, 0], bad), TypeError)
   await assert.rejects(claim.run([...longest, 0]), /the limit is 7900/)
   assert.deepEqual(await claim.run(longest), [7898])
-})
-
-test("the script is the library's", () => {
-  assert.equal(ADMIT, readFileSync('../../crates/leasehold/src/fence/redis/admit.lua', 'utf8'))
 })
 
 const page = readFileSync('../../docs/fencing-redis.md', 'utf8')

@@ -97,6 +97,7 @@ for (const [server, address] of Object.entries(servers)) {
           checkClaims(library, clients.prisma),
         )
       }
+      if (dialect === 'mysql') await testOutdatedSnapshot(t, clients.knex)
     })
 
     const skip = server === 'MariaDB' && 'drizzle-kit misreads every table of MariaDB'
@@ -172,6 +173,23 @@ function testPrismaTimeout(t, prisma) {
     const slow = lock.transaction(prisma, () => sleep(2100), options)
     await assert.rejects(slow, { code: 'P2028' })
     await (await lock.tryAcquire()).release()
+  })
+}
+
+function testOutdatedSnapshot(t, knex) {
+  return t.test("a claim under an ORM's REPEATABLE READ refuses an outdated snapshot", async () => {
+    const lock = locks.lock('snapshot')
+    const claimAfter = (meanwhile) => {
+      const work = async (tx) => {
+        await tx('accounts')
+        await meanwhile()
+        await lock.run((guard) => fence.claim(tx, guard))
+      }
+      return knex.transaction(work, { isolationLevel: 'repeatable read' })
+    }
+    await claimAfter(() => {})
+    const overtaken = claimAfter(() => lock.transaction(knex, () => {}))
+    await assert.rejects(overtaken, { name: 'Invalid', message: /REPEATABLE READ/ })
   })
 }
 
