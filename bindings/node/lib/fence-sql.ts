@@ -93,8 +93,8 @@ function next(steps: Steps, outcome: Outcome, failure?: { cause: unknown }): Ste
   }
 }
 
-/** Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
-function textOf(error: unknown): string {
+/** @internal Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
+export function textOf(error: unknown): string {
   if (!error) return ''
   const { code, sqlState, message, cause } = error as Record<string, unknown>
   return `${code} ${sqlState} ${message}\n${textOf(cause)}`.toWellFormed()

@@ -3,7 +3,7 @@
 import { checkWork, entries } from './arguments'
 import { type Body, openTransaction } from './begin'
 import { invalid, tokensOf } from './claims'
-import { type ClaimOptions, claimOn } from './fence-sql'
+import { type ClaimOptions, claimOn, textOf } from './fence-sql'
 import type { Guard } from './guard'
 import type { Lock } from './lock'
 import { type Session, sessionOf } from './sessions'
@@ -91,7 +91,7 @@ export async function transaction<Db, T>(
       const result = await work(tx as TransactionOf<Db>, guard, signal)
       await refuseUnfinished(result)
       await session.flush?.()
-      await checkNotAborted(session, guard)
+      await checkStillOpen(session, guard)
       guard.check()
       committing = ended
       return result
@@ -126,20 +126,30 @@ async function resultOf<T>(
   return running as Promise<T>
 }
 
-/** If the work has caught an error that ended its transaction, COMMIT succeeds and stores nothing. */
-async function checkNotAborted(session: Session, guard: Guard): Promise<void> {
-  if (session.dialect === 'postgres') {
-    // It fails in an aborted transaction. The work may have changed the role or the search path.
-    if (!session.inTransaction?.()) await session.first('SELECT 1')
-    return
+/** If the work has hidden the end of its transaction, COMMIT would succeed and store nothing. */
+async function checkStillOpen(session: Session, guard: Guard): Promise<void> {
+  if (await (session.dialect === 'postgres' ? isOpen(session) : hasClaim(session, guard))) return
+  throw invalid(
+    'the transaction ended before the work did, so its changes may not be stored',
+    'let the work throw the errors of its queries, such as a deadlock, and send no COMMIT or ROLLBACK',
+  )
+}
+
+/** It rejects in an aborted transaction. The work may have changed the role, so it reads no table. */
+async function isOpen(session: Session): Promise<boolean> {
+  try {
+    if (!session.inTransaction?.()) await session.first('SAVEPOINT leasehold')
+    return true
+  } catch (error) {
+    if (/25P01|transaction blocks/.test(textOf(error))) return false
+    throw error
   }
-  // The other databases roll back by themselves, as after a deadlock, and that undoes the claim.
+}
+
+/** MySQL and SQLite roll back by themselves, as after a deadlock, and that undoes the claim. */
+async function hasClaim(session: Session, guard: Guard): Promise<boolean> {
   const [[name, token]] = tokensOf(guard)
   const resource = session.dialect === 'mysql' ? Buffer.from(name) : name
   const mark = await session.first('SELECT fence FROM fences WHERE resource = ?', [resource])
-  if (Number(mark?.[0]) >= token) return
-  throw invalid(
-    'the transaction was rolled back before the work ended, and any later statement ran outside it',
-    'let the work throw the errors of its queries, such as a deadlock, and then repeat the call',
-  )
+  return Number(mark?.[0]) === token
 }

@@ -99,14 +99,28 @@ export async function testTransactions(t, { dialect, db, query, rows, isPool = t
     await assert.rejects(lock.transaction(db, work), { name: 'Lost' })
   })
 
-  await test('work that hides the end of its transaction fails', 0, async ({ lock }) => {
-    // MySQL and SQLite roll back by themselves after some errors, such as a deadlock.
-    const [sql, expected] =
-      dialect === 'postgres'
-        ? ['SELECT 1 / 0', /transaction is aborted|division by zero|Failed query/]
-        : ['ROLLBACK', /rolled back|TRANSACTION_CLOSED|Failed query/]
-    const work = depositAnd((tx) => query(tx, sql).catch(() => {}))
-    await assert.rejects(lock.transaction(db, work), expected)
+  if (dialect === 'postgres') {
+    await test('work that hides the error of a query fails', 0, async ({ lock }) => {
+      const work = depositAnd((tx) => query(tx, 'SELECT 1 / 0').catch(() => {}))
+      await assert.rejects(lock.transaction(db, work), /is aborted|division by zero|Failed query/)
+    })
+  }
+
+  // MySQL and SQLite roll back by themselves after some errors, such as a deadlock.
+  const rollBack = (tx) => query(tx, 'ROLLBACK').catch(() => {})
+  if (dialect === 'mysql') {
+    await test("a successor's claim does not hide a rollback", 0, async ({ lock }) => {
+      const work = depositAnd(async (tx) => {
+        await rollBack(tx)
+        await rows("INSERT INTO fences VALUES ('accounts/7', 9007199254740991)")
+      })
+      await assert.rejects(lock.transaction(db, work), /transaction ended before/)
+    })
+  }
+
+  await test('work that hides a rollback fails', 0, async ({ lock }) => {
+    const expected = /transaction ended before|TRANSACTION_CLOSED|Failed query/
+    await assert.rejects(lock.transaction(db, depositAnd(rollBack)), expected)
   })
 
   if (dialect === 'sqlite') return
