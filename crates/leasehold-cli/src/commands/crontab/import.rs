@@ -244,8 +244,11 @@ impl Output {
 fn skipping_lines(lines: &[Line<'_>]) -> BTreeSet<usize> {
     let commands = Vec::from_iter(entries(lines).map(|it| syntax::shell_text(it.1.command)));
     let wrappers = shell::skipping_wrappers(commands.iter().map(String::as_str));
-    let skipping = entries(lines).zip(wrappers).filter(|it| it.1.is_some());
-    skipping.map(|((number, _), _)| number).collect()
+    // The option skips the whole line, so a line with other work only gets the advice.
+    let each = entries(lines).zip(wrappers).zip(&commands);
+    each.filter(|((_, wrapper), command)| wrapper.is_some() && !shell::has_unwrapped_work(command))
+        .map(|(((number, _), _), _)| number)
+        .collect()
 }
 
 fn value<'a>(line: &Line<'a>, variable: &str) -> Option<&'a [u8]> {

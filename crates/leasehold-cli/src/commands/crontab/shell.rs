@@ -117,6 +117,15 @@ pub(super) fn skipping_wrappers<'a>(
     wrapped.iter().map(wrapper).collect()
 }
 
+/// Whether a step of `command` does work outside its lock wrappers, even while their locks are busy.
+pub(super) fn has_unwrapped_work(command: &str) -> bool {
+    const SETUP: [&str; 8] = [".", "[", "cd", "export", "set", "sleep", "source", "test"];
+    let is_work = |step: &str| words(step).next().is_some_and(|it| !SETUP.contains(&it));
+    outline(without_comment(command))
+        .split(';')
+        .any(|step| is_work(step) && lock_wrapper(step).is_none())
+}
+
 /// Whether the wrapper that begins `command` gives up on a busy lock without waiting.
 fn skips_if_busy(command: &str) -> bool {
     let wrapper = lock_wrapper(command);

@@ -300,6 +300,21 @@ fn a_wrapper_that_skips_an_overrun_gets_the_option_or_if_it_has_a_name_advice() 
 }
 
 #[test]
+fn a_line_with_work_outside_its_wrapper_only_gets_the_advice_to_skip() {
+    for (command, skips) in [
+        ("cd /srv && flock -n /a ./sync >log 2>&1 # a; b", true),
+        ("flock -n /a -c './sync; ./prune'", true),
+        ("./backup; flock -n /a ./sync", false),
+        ("flock -n /a ./sync || ./alert", false),
+    ] {
+        let [imported, _] = review(&format!("@daily {command}\n"));
+        let has_option = imported.stdout.contains("--skip-if-busy");
+        let advises = imported.stderr.contains("add --skip-if-busy");
+        assert_eq!((has_option, advises), (skips, !skips), "{imported:?}");
+    }
+}
+
+#[test]
 fn a_shared_inner_lock_file_gets_advice_but_no_option() {
     let nested = "@daily /bin/flock daily flock events ./nightly\n";
     let plain = "@hourly /bin/flock events ./scrape\n";
