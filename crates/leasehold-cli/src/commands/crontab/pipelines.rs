@@ -51,13 +51,24 @@ pub(super) fn shell_for_pipefail<'a>(command: &str, shell: &'a str) -> Option<&'
     if command.contains("pipefail") || !hides_failure(command) || !ends_in_sink(command) {
         return None;
     }
-    // Dash's `echo` expands backslashes, and that of bash does not.
-    let needs_dash = command.contains('\\') && words(command).any(|it| it == "echo");
     match basename(shell) {
         "bash" | "ksh" | "zsh" => Some(shell),
-        "dash" | "sh" if !needs_dash && Path::new(BASH).exists() => Some(BASH),
+        "dash" | "sh" if !differs_in_bash(command) && Path::new(BASH).exists() => Some(BASH),
         _ => None,
     }
+}
+
+/// Only dash's `echo` expands backslashes, and only bash has these variables and lists in braces.
+fn differs_in_bash(command: &str) -> bool {
+    const VARIABLES: [&str; 5] = ["$EUID", "$HOSTNAME", "$RANDOM", "$SECONDS", "$UID"];
+    let unbraced = command.replace("${", "$");
+    let is_list = |word: &str| {
+        let inside = word.split_once('{').and_then(|it| it.1.split_once('}'));
+        inside.is_some_and(|it| it.0.contains(',') || it.0.contains(".."))
+    };
+    command.contains('\\') && words(command).any(|it| it == "echo")
+        || VARIABLES.iter().any(|it| unbraced.contains(it))
+        || words(&without_quoted(&unbraced)).any(is_list)
 }
 
 /// Whether the only pipeline of `command` feeds a sink and ends the line. The status of any other

@@ -60,6 +60,8 @@ fn only_a_new_line_that_ends_in_a_pipe_to_a_compressor_or_a_log_gets_pipefail() 
         ("@daily ./a | head | tee log", false),
         ("@daily ./a | mail ops", false),
         (r"@daily (echo 'a\tb'; ./a) | tee log", false),
+        ("@daily ./dump | gzip > ${HOSTNAME}.gz", false),
+        ("@daily ./dump {a,b} | gzip", false),
         ("@daily bash -c './dump | gzip'", false),
         ("SHELL=/usr/bin/fish\n@daily ./dump | gzip", false),
         ("# accept:pipeline\n@daily ./dump | gzip", false),
