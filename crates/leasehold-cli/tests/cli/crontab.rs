@@ -86,6 +86,13 @@ fn due_now() -> String {
     daily((seconds() + 10) / 60)
 }
 
+/// In the first minute of each hour, `--once` stores the ages of all lines.
+fn avoid_the_full_hour() {
+    while !(60..3540).contains(&(seconds() % 3600)) {
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
 fn minutes_ago(minutes: u64) -> String {
     daily(seconds() / 60 - minutes)
 }

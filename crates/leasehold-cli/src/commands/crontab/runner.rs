@@ -135,7 +135,8 @@ impl<'a> Runner<'a> {
             runner.has_reported_errors = !runner.loaded.crontab.errors.is_empty();
         }
         // Under cron, a probe in every minute would cost a connection each time.
-        if mode == Mode::Foreground || mode == Mode::Once && is_new(modified, time::now()) {
+        let is_due = mode == Mode::Once && should_report_errors(modified, time::now());
+        if mode == Mode::Foreground || is_due {
             runner.children.probe(&runner.loaded, modified);
         }
         Ok(runner)
@@ -326,12 +327,9 @@ fn load(text: &[u8], global: &Global) -> Result<Arc<Loaded>, Problem> {
 
 /// Cron mails what `--once` prints: in the first call after a change, and then every hour.
 pub(super) fn should_report_errors(modified: SystemTime, now: SystemTime) -> bool {
-    is_new(modified, now) || minute_of(now).0.is_multiple_of(60)
-}
-
-/// Whether cron's last call may have had another file.
-fn is_new(modified: SystemTime, now: SystemTime) -> bool {
     // A little more than a minute, because cron's calls are not exactly one apart.
-    now.duration_since(modified)
-        .is_ok_and(|it| it < MINUTE + POLL)
+    let is_new = now
+        .duration_since(modified)
+        .is_ok_and(|it| it < MINUTE + POLL);
+    is_new || minute_of(now).0.is_multiple_of(60)
 }

@@ -93,6 +93,7 @@ fn the_runner_stores_the_age_of_its_file() {
 fn the_runner_stores_the_age_of_a_line_that_is_added_and_under_cron_that_of_a_new_file() {
     let store = &Store::new();
     let has_age = |name| store.ask(["jobs", "--forget", name]).code() == 0;
+    super::avoid_the_full_hour();
     for (hours, expected) in [(72, false), (0, true)] {
         deploy(store, &backup(), hours);
         assert_eq!(ask(store, "crontab run --once").code(), 0);

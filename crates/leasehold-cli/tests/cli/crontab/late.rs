@@ -130,6 +130,7 @@ fn jobs_that_are_not_due_need_no_connection_and_those_that_have_run_share_one() 
         count.unwrap().trim().parse::<u32>().unwrap()
     };
     let connections = |jobs: u32, schedule: &str| {
+        super::avoid_the_full_hour();
         let line = |it| format!("# leasehold: job-{it}\n{schedule} echo ran\n");
         // A file that has just changed costs one more, to store the ages of its lines.
         deploy(store, &String::from_iter((0..jobs).map(line)), 1);
