@@ -197,7 +197,7 @@ impl Seen {
         holders.flat_map(|held| {
             let margins = FINAL_READS.into_iter();
             margins.filter_map(|margin| {
-                let left = held.left_unrenewed()?;
+                let left = held.left_unrenewed().filter(|_| !held.is_rounded())?;
                 Some(held.at.after(left.checked_sub(margin)?)..held.at.after(left))
             })
         })
@@ -284,8 +284,15 @@ impl Held {
 
     /// Whether it was seen until its time was up, and that was by `now`.
     fn ran_out(&self, now: Instant) -> bool {
-        let is_over = |left: Duration| left <= LAST_MOMENT && self.at.after(left) <= now;
+        let is_last = |left: Duration| left <= LAST_MOMENT || self.is_rounded();
+        let is_over = |left: Duration| is_last(left) && self.at.after(left) <= now;
         self.left_unrenewed().is_some_and(is_over)
+    }
+
+    /// Whether the store reports whole seconds, as etcd does. It never shows a last moment, so the
+    /// polls alone decide there, or no crash would be reported.
+    fn is_rounded(&self) -> bool {
+        self.longest.subsec_nanos() == 0 && self.left.is_some_and(|it| it.subsec_nanos() == 0)
     }
 
     /// The time left, if nobody renews the lease. Holders renew after a third of it, so one with
@@ -314,12 +321,16 @@ mod tests {
     /// How a lease of 5 s ends that a poll sees with 1 s left, and the next one no more. Between
     /// them, the first final reads show these milliseconds left; `None`: nobody holds it.
     fn ending(reads: &[Option<u64>]) -> What {
+        ending_of(4990, reads)
+    }
+
+    fn ending_of(longest: u64, reads: &[Option<u64>]) -> What {
         let holders = |left: Option<u64>| {
             let holder = |left| Holder::foreign(HolderKind::Foreign, "x".into(), Some(left));
             Vec::from_iter(left.map(Duration::from_millis).map(holder))
         };
         let mut last: BTreeMap<String, Seen> = BTreeMap::new();
-        for (at, left) in [(0, 5000), (4000, 1000)] {
+        for (at, left) in [(0, longest), (4000, 1000)] {
             assert!(last.values().flat_map(Seen::final_reads).next().is_none());
             let lock = Status::new("j".into(), holders(Some(left)), vec![]);
             last = compare(last, &[lock], &[], instant(at)).0;
@@ -340,6 +351,11 @@ mod tests {
         assert_eq!(ending(&[Some(200), Some(5000)]), What::Released);
         assert_eq!(ending(&[None]), What::Released);
         assert_eq!(ending(&[]), What::Released);
+    }
+
+    #[test]
+    fn a_store_that_reports_whole_seconds_still_shows_an_expiry() {
+        assert_eq!(ending_of(5000, &[None]), What::Expired);
     }
 
     #[test]
