@@ -10,7 +10,8 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold::{
     Client,
     backend::{
-        Attempt, Backend, ClientId, Mode, Name, Owner, Renewal, Renewed, Request, Ttl,
+        Attempt, Backend, CallContext, ClientHandle, ClientId, Mode, Name, Owner, Renewal, Renewed,
+        Request, Ttl,
         redis::{Config, Redis},
     },
     random::Random,
@@ -43,13 +44,13 @@ pub(crate) async fn measure(report: &mut Report) -> Result<()> {
 async fn renewals(url: &str) -> Result<Duration> {
     let store = Redis::connect(Config::from_url(url)?).await?;
     let client = ClientId::new(Random::system().bits());
-    let _events = store.attach(&client);
+    let _events = store.attach(ClientHandle::new(client.clone())).events;
     let mut renewals = Vec::new();
     for number in 0..LOCKS {
         renewals.push(take(&store, &client, Name::new(format!("renewed-{number}"))?).await?);
     }
     let ours = async || {
-        let renewed = store.renew(&renewals).await.answers;
+        let renewed = store.renew(CallContext::NORMAL, &renewals).await.answers;
         let is_renewed = |it: &Result<Renewed, _>| matches!(it, Ok(Renewed::Renewed(_)));
         ensure!(renewed.iter().all(is_renewed), "not renewed");
         Ok(())
@@ -67,7 +68,7 @@ async fn take(store: &impl Backend, client: &ClientId, name: Name) -> Result<Ren
         &Label::default(),
     );
     let request = Request::new(name.clone(), owner.clone(), Mode::Exclusive, Ttl::DEFAULT);
-    let Attempt::Granted(grant) = store.acquire(&request).await? else {
+    let Attempt::Granted(grant) = store.acquire(CallContext::NORMAL, &request).await? else {
         bail!("{name} is held");
     };
     Ok(Renewal::new(

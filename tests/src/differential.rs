@@ -15,8 +15,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{
     backend::{
-        Attempt, Backend, Busy, ClientId, Events, FencingToken, Mode, Name, Owner, Renewal,
-        Renewed, Request, Ttl, Wait,
+        Attempt, Backend, Busy, CallContext, ClientHandle, ClientId, Events, FencingToken, Mode,
+        Name, Owner, Renewal, Renewed, Request, Ttl, Wait,
         memory::Memory,
         redis::{Config, Redis},
     },
@@ -72,8 +72,11 @@ async fn listen(redis: &Redis, client: &ClientId) {
     let ttl = Ttl::new(LONG).unwrap();
     let mut request = Request::new(name.clone(), owner.clone(), Mode::Exclusive, ttl);
     request.wait = Some(Wait::new(0, None, LONG));
-    redis.acquire(&request).await.unwrap();
-    redis.release(&name, &owner, None).await.unwrap();
+    redis.acquire(CallContext::NORMAL, &request).await.unwrap();
+    redis
+        .release(CallContext::NORMAL, &name, &owner, None)
+        .await
+        .unwrap();
 }
 
 /// One acquisition, on both sides.
@@ -109,7 +112,10 @@ impl Pair {
         let memory = Memory::new();
         let clients = (0..CLIENTS).map(|index| {
             let client = ClientId::new(seed << 8 | index as u64);
-            let (one, other) = (memory.attach(&client), redis.attach(&client));
+            let (one, other) = (
+                memory.attach(ClientHandle::new(client.clone())).events,
+                redis.attach(ClientHandle::new(client.clone())).events,
+            );
             (client, one, other)
         });
         let clients: Vec<_> = clients.collect();
@@ -161,8 +167,16 @@ impl Pair {
         let nobody = self.new_acquisition(Name::new("nobody").unwrap());
         for name in NAMES.map(|name| Name::new(name).unwrap()) {
             let owner = &nobody.request.owner;
-            let memory = self.memory.release(&name, owner, None).await.unwrap();
-            let redis = self.redis.release(&name, owner, None).await.unwrap();
+            let memory = self
+                .memory
+                .release(CallContext::NORMAL, &name, owner, None)
+                .await
+                .unwrap();
+            let redis = self
+                .redis
+                .release(CallContext::NORMAL, &name, owner, None)
+                .await
+                .unwrap();
             self.same(&memory, &redis);
         }
     }
@@ -280,8 +294,16 @@ impl Pair {
         } = &requests.0;
         let text = format!("acquire {name:?} {owner:?} {mode:?} {ttl:?} {min_hold:?} {wait:?}");
         self.note(text);
-        let memory = self.memory.acquire(&requests.0).await.unwrap();
-        let redis = self.redis.acquire(&requests.1).await.unwrap();
+        let memory = self
+            .memory
+            .acquire(CallContext::NORMAL, &requests.0)
+            .await
+            .unwrap();
+        let redis = self
+            .redis
+            .acquire(CallContext::NORMAL, &requests.1)
+            .await
+            .unwrap();
         match (&memory, &redis) {
             (Attempt::Granted(one), Attempt::Granted(other)) => {
                 acquisition.held = Some((acquisition.request.mode, one.token));
@@ -328,8 +350,16 @@ impl Pair {
             ..
         } = self.acquisitions[at].request.clone();
         self.note(format!("release {name:?} {owner:?} {min_hold:?}"));
-        let memory = self.memory.release(&name, &owner, min_hold).await.unwrap();
-        let redis = self.redis.release(&name, &owner, min_hold).await.unwrap();
+        let memory = self
+            .memory
+            .release(CallContext::NORMAL, &name, &owner, min_hold)
+            .await
+            .unwrap();
+        let redis = self
+            .redis
+            .release(CallContext::NORMAL, &name, &owner, min_hold)
+            .await
+            .unwrap();
         self.same(&memory, &redis);
     }
 
@@ -355,8 +385,8 @@ impl Pair {
                 .map(|answer: Result<_, leasehold::backend::Failure>| answer.unwrap())
                 .collect()
         };
-        let memory = answers(self.memory.renew(&one).await.answers);
-        let redis = answers(self.redis.renew(&other).await.answers);
+        let memory = answers(self.memory.renew(CallContext::NORMAL, &one).await.answers);
+        let redis = answers(self.redis.renew(CallContext::NORMAL, &other).await.answers);
         self.same(&memory, &redis);
     }
 
@@ -366,12 +396,12 @@ impl Pair {
         self.note(format!("force {name:?} {owner:?}"));
         let memory = self
             .memory
-            .force_release(&name, owner.as_str())
+            .force_release(CallContext::NORMAL, &name, owner.as_str())
             .await
             .unwrap();
         let redis = self
             .redis
-            .force_release(&name, owner.as_str())
+            .force_release(CallContext::NORMAL, &name, owner.as_str())
             .await
             .unwrap();
         self.same(&memory, &redis);

@@ -11,7 +11,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        self, Backend, Capabilities, Failure,
+        self, Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Failure,
         ordered_queue::{self, OrderedQueue, QueueStore},
     },
     clock::Clock,
@@ -228,13 +228,13 @@ impl<P: Protocol> Backend for Handle<P> {
         P::capabilities()
     }
 
-    ordered_queue::delegate!();
-
-    async fn ping(&self) -> Result<(), Failure> {
-        self.link.call(Rpc::Read, |_| ()).await
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        self.ordered.attach(client)
     }
 
-    fn clock(&self) -> Option<Clock> {
-        Some(self.ordered.clock.clone())
+    ordered_queue::delegate!();
+
+    fn ping<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move { self.link.call(Rpc::Read, |_| ()).await })
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        Attempt, Backend as _, ClientId, Failure,
+        Attempt, Backend as _, CallContext, ClientId, Failure,
         register::{Found, Listener, Pace, RegisterStore, Settings, TOKENS_A_WRITE},
     },
     clock::Clock,
@@ -176,7 +176,7 @@ impl Archive {
             let mut request = Request::new(name, owner, Mode::Exclusive, ttl);
             request.wait = Some(Wait::new(0, None, Duration::from_secs(1)));
             let store = Arc::clone(&store);
-            async move { store.acquire(&request).await.unwrap() }
+            async move { store.acquire(CallContext::NORMAL, &request).await.unwrap() }
         });
         let answers = attempts.collect::<JoinSet<_>>().join_all().await;
         assert!(answers.iter().any(|it| matches!(it, Attempt::Busy(_))));
@@ -229,7 +229,7 @@ impl Stage for Archive {
         let judge = RegisterStore::new(self.way(0), settings);
         // Its first request may find that the server has changed.
         if self.shelf.server.loses_commits {
-            let _ = judge.ping().await;
+            let _ = judge.ping(CallContext::NORMAL).await;
         }
         let look = async || scan_all(&judge, "").await.unwrap();
         look().await;

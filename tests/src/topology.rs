@@ -10,7 +10,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        AnyBackend, Failure, bucket, etcd, file, kubernetes, memory, mysql, node::Node, postgres,
+        Backend, Failure, bucket, etcd, file, kubernetes, memory, mysql, node::Node, postgres,
         redis, redlock, zookeeper,
     },
     clock::Clock,
@@ -31,7 +31,7 @@ macro_rules! patient {
     };
 }
 
-/// [`AnyBackend::connect`] with the timeouts of a [`patient()`] client, which does not pass its own
+/// [`backend::connect`] with the timeouts of a [`patient()`] client, which does not pass its own
 /// to a backend that it is given.
 ///
 /// # Errors
@@ -41,13 +41,13 @@ macro_rules! patient {
 /// # Panics
 ///
 /// If `kind` lacks the capability `proxy`.
-pub async fn patient_backend(kind: Kind, url: &str) -> Result<AnyBackend, Failure> {
+pub async fn patient_backend(kind: Kind, url: &str) -> Result<Arc<dyn Backend>, Failure> {
     macro_rules! connect {
         ($store:ident::$type:ident) => {{
             let config = patient!($store::Config::from_url(url)?);
             Box::pin($store::$type::connect(config))
                 .await
-                .map(AnyBackend::new)
+                .map(|it| Arc::new(it) as Arc<dyn Backend>)
         }};
     }
     match kind {
@@ -68,7 +68,7 @@ pub async fn patient_backend(kind: Kind, url: &str) -> Result<AnyBackend, Failur
             let settings = config.settings.with_connect_timeout(SOON);
             redlock::Redlock::connect(nodes, settings)
                 .await
-                .map(AnyBackend::new)
+                .map(|it| Arc::new(it) as Arc<dyn Backend>)
         }
         _ => panic!("{kind:?} has no proxy"),
     }

@@ -221,6 +221,8 @@ impl Acquisition {
             Attempt::Conflict { limit } => Next::Stop(Stop::Conflict(*limit)),
             Attempt::Ended => self.start_over(now, dice),
             Attempt::Undecided(pause) => self.ask_anew(now, *pause),
+            // The driver waits for the end by itself, unless that is too late for this call.
+            Attempt::InGrace { .. } => self.failed(now, true, dice),
         }
     }
 
@@ -231,7 +233,10 @@ impl Acquisition {
             Attempt::Granted(_) => false,
             Attempt::Queued(_) => self.terms.fresh_owners,
             Attempt::Busy(_) => self.terms.fresh_owners || !self.terms.waits,
-            Attempt::Conflict { .. } | Attempt::Ended | Attempt::Undecided(_) => true,
+            Attempt::Conflict { .. }
+            | Attempt::Ended
+            | Attempt::Undecided(_)
+            | Attempt::InGrace { .. } => true,
         }
     }
 

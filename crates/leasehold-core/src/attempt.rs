@@ -90,6 +90,12 @@ pub enum Attempt {
     /// Several asked at once, and perhaps none of them was granted it. The owner is used up: the
     /// caller asks again under a new one after this pause, also one that does not wait.
     Undecided(Duration),
+    /// The store may have lost locks in a restart or a failover, and grants none while their holders
+    /// restore them. It keeps nothing of this attempt.
+    InGrace {
+        /// When the grace period ends, on the caller's clock.
+        until: Instant,
+    },
 }
 
 /// A lock given.
@@ -103,14 +109,28 @@ pub struct Grant {
     /// How long the lease lasts until it is renewed: longer with a minimum hold, shorter for one
     /// that [waited](crate::acquisition::handed_over).
     pub first: Ttl,
+    /// The store may have lost writes from before this time, in a crash or a failover. A job that was
+    /// due earlier may thus have run without a trace. It counts from 1970 on the caller's wall clock.
+    pub lost_before: Option<Duration>,
 }
 
 impl Grant {
     /// A grant under `token` for `ttl`.
     #[must_use]
     pub const fn new(token: FencingToken, ttl: Ttl) -> Self {
-        let first = ttl;
-        Self { token, ttl, first }
+        Self {
+            token,
+            ttl,
+            first: ttl,
+            lost_before: None,
+        }
+    }
+
+    /// The same from a store that may have [lost](Self::lost_before) earlier writes.
+    #[must_use]
+    pub const fn with_lost_before(mut self, lost_before: Option<Duration>) -> Self {
+        self.lost_before = lost_before;
+        self
     }
 
     /// The same for a lease that lasts for `first` until it is renewed. A holder counts on at most

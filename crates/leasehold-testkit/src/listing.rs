@@ -1,6 +1,6 @@
 //! Listing a backend without a client.
 
-use leasehold::backend::{Backend, Failure, Status};
+use leasehold::backend::{Backend, CallContext, Failure, Status};
 
 /// What a whole scan of `prefix` finds, sorted and with each name once.
 ///
@@ -14,7 +14,9 @@ use leasehold::backend::{Backend, Failure, Status};
 pub async fn scan_all(backend: &impl Backend, prefix: &str) -> Result<Vec<Status>, Failure> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     for _ in 0..10_000 {
-        let step = backend.scan(prefix, cursor.as_ref()).await?;
+        let step = backend
+            .scan(CallContext::NORMAL, prefix, cursor.as_ref())
+            .await?;
         if let Some(missing) = step.missing {
             return Err(missing);
         }

@@ -1,13 +1,13 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use leasehold_core::{Label, Ttl, lease::Renew, validity::Drift};
+use leasehold_core::{ClientId, Label, Ttl, lease::Renew, validity::Drift};
 use tokio::runtime::Handle;
 
 #[cfg(feature = "metrics")]
 use crate::driver::telemetry::meter::Grouping;
 use crate::{
     backend::{
-        AnyBackend, Backend, ErasedBackend, TokenBase, common::password::Password, with_password,
+        Attachment, Backend, ClientHandle, TokenBase, common::password::Password, with_password,
         without_password,
     },
     client::Client,
@@ -396,37 +396,50 @@ impl ClientBuilder {
         thread.transpose().map_err(no_thread)
     }
 
-    /// Where the client's tasks run.
-    fn host(&self, backend: &dyn ErasedBackend, thread: Option<OwnThread>) -> Result<Host> {
-        let by_default = (self.runtime == RuntimeChoice::Default)
-            .then(|| backend.runtime())
-            .flatten();
-        let application = by_default.as_ref().and_then(runtime::current_besides);
-        let chosen = thread.as_ref().map(|it| it.runtime.clone()).or(by_default);
-        let runtime = match chosen.or_else(|| Handle::try_current().ok()) {
+    /// Attaches `client` to `backend`, and chooses where the client's tasks run.
+    fn attach(
+        &self,
+        backend: &dyn Backend,
+        client: ClientHandle,
+        thread: Option<OwnThread>,
+    ) -> Result<(Attachment, Host)> {
+        let own = thread.as_ref().map(|it| it.runtime.clone());
+        let callers = match own.or_else(|| Handle::try_current().ok()) {
             Some(runtime) => runtime,
             None => runtime::background().map_err(no_thread)?.clone(),
         };
-        Ok(Host {
-            runtime,
-            application,
+        let attachment = {
+            let _context = callers.enter();
+            backend.attach(client)
+        };
+        let stores = (self.runtime == RuntimeChoice::Default)
+            .then(|| attachment.placement.runtime(&attachment.clock))
+            .flatten();
+        let host = Host {
+            application: stores.as_ref().and_then(runtime::current_besides),
+            runtime: stores.unwrap_or(callers),
             thread,
-        })
+        };
+        Ok((attachment, host))
     }
 
     fn assemble(
         self,
-        backend: Arc<dyn ErasedBackend>,
+        backend: Arc<dyn Backend>,
         thread: Option<OwnThread>,
         store: Option<Arc<str>>,
     ) -> Result<Client> {
         let defaults = self.defaults(backend.capabilities().ttl)?;
-        let host = self.host(&*backend, thread)?;
+        let backend = match self.token_base.unwrap_or(0) {
+            0 => backend,
+            base => Arc::new(TokenBase::new(backend, base)),
+        };
+        let client = ClientHandle::new(ClientId::new(self.random.bits()));
+        let (attachment, host) = self.attach(&*backend, client.clone(), thread)?;
         let runtime = host.runtime.clone();
         let settings = Settings {
             store,
             drift: self.drift,
-            token_base: self.token_base.unwrap_or(0),
             named_process: self.process.unwrap_or_else(std::process::id),
             random: self.random,
             meter: self.meter,
@@ -440,14 +453,8 @@ impl ClientBuilder {
             },
         };
         let _context = runtime.enter();
-        let backend = match self.token_base.unwrap_or(0) {
-            0 => backend,
-            base => Arc::new(TokenBase::new(backend, base, runtime.clone())),
-        };
-        Ok(Client::assemble(
-            Driver::start(backend, settings, host),
-            defaults,
-        ))
+        let driver = Driver::start(backend, client, attachment, settings, host);
+        Ok(Client::assemble(driver, defaults))
     }
 
     /// Checks what was set. `ttl` is the store's own.
@@ -473,25 +480,5 @@ impl ClientBuilder {
             renew: self.renew,
             label,
         })
-    }
-}
-
-impl AnyBackend {
-    /// Opens the store that `url` names, so that you can wrap it in a backend that counts, delays
-    /// or records calls, and pass that to [`Client::new`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Client::connect`].
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: an unfinished connection is dropped.
-    pub async fn connect(url: &str) -> Result<Self> {
-        let options = Client::builder().options();
-        require_runtime()?;
-        runtime::boxed(None, || connect::open(url, options))
-            .await
-            .map(Self)
     }
 }

@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{Name, Status, Ttl, lease::Renew};
 
 use crate::{
-    backend::{Backend, Capabilities, Failure},
+    backend::{Backend, CallContext, Capabilities, Failure},
     builder::ClientBuilder,
     clock::Clock,
     driver::{Driver, adopt, adoption_marker},
@@ -284,7 +284,8 @@ impl Client {
     pub async fn ask_to_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
         self.driver.check_connection(&checked).await?;
-        let call = self.driver.shared.backend.ask_to_release(&checked, owner);
+        let backend = &self.driver.shared.backend;
+        let call = backend.ask_to_release(CallContext::NORMAL, &checked, owner);
         let answer = self.bounded(call, "the request").await;
         answer.map_err(|error| error.with_lock_name(name))
     }
@@ -354,7 +355,8 @@ impl Client {
     pub async fn force_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
         self.driver.check_connection(&checked).await?;
-        let call = self.driver.shared.backend.force_release(&checked, owner);
+        let backend = &self.driver.shared.backend;
+        let call = backend.force_release(CallContext::NORMAL, &checked, owner);
         let answer = self.bounded(call, "force").await;
         answer.map_err(|error| error.with_lock_name(name))
     }
@@ -376,8 +378,9 @@ impl Client {
     /// Safe.
     pub async fn ping(&self) -> Result<()> {
         let shared = &self.driver.shared;
-        self.bounded(shared.read(|| shared.backend.ping()), "ping")
-            .await
+        let ping = |cx| async move { shared.backend.ping(&cx).await };
+        let call = shared.read(CallContext::NORMAL, ping);
+        self.bounded(call, "ping").await
     }
 
     /// The clock that deadlines are read on.
@@ -392,7 +395,7 @@ impl Client {
     #[cfg(unix)]
     #[must_use]
     pub fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        self.driver.shared.backend.session()
+        (self.driver.shared.session.descriptor)()
     }
 
     /// Refuses new locks, releases what is held, and waits until the store has confirmed every

@@ -14,7 +14,7 @@ use std::{
 
 use crate::{
     backend::{
-        self, ErasedBackend, Failure,
+        self, Backend, Failure,
         common::{
             address::Parts,
             files,
@@ -29,8 +29,24 @@ use crate::{
     clock::Clock,
     error::{Error, ErrorKind, Result},
     random::Random,
-    runtime::Placement,
+    runtime::{self, Placement},
 };
+
+/// Opens the store that `url` names, so that you can [wrap](backend::forward) it and pass it to
+/// [`Client::new`](crate::Client::new).
+///
+/// # Errors
+///
+/// As [`Client::connect`](crate::Client::connect).
+///
+/// # Cancel safety
+///
+/// Safe: an unfinished connection is dropped.
+pub async fn connect(url: &str) -> Result<Arc<dyn Backend>> {
+    let options = crate::Client::builder().options();
+    runtime::require_runtime()?;
+    runtime::boxed(None, || open(url, options)).await
+}
 
 /// What a store is opened with besides its URL.
 #[derive(Clone, Debug)]
@@ -75,7 +91,7 @@ impl fmt::Debug for Configs {
 }
 
 /// Connects to a store when it is polled.
-type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn ErasedBackend>>> + Send>>;
+type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>>> + Send>>;
 
 /// Validates `url` and the prefix. Needs no runtime and does not contact the store.
 pub(crate) fn check(url: &str, options: &Options) -> Result<()> {
@@ -89,7 +105,7 @@ pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
 }
 
 /// Opens the store that `url` names.
-pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
+pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn Backend>> {
     let url = split(url)?;
     let connecting = prepare(&url, &options)?;
     connecting.await.map_err(|error| explained(error, &url))
@@ -173,7 +189,7 @@ fn prepare(parts: &Parts<'_>, options: &Options) -> Result<Connecting> {
     }
 }
 
-fn erased<B: backend::Backend>(
+fn erased<B: Backend>(
     connect: impl Future<Output = std::result::Result<B, Failure>> + Send + 'static,
 ) -> Connecting {
     Box::pin(async { Ok(Arc::new(connect.await?) as _) })

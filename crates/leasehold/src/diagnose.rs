@@ -7,6 +7,7 @@ use leasehold_core::{Attempt, HolderKind, Owner, Released, Renewal, Renewed, Req
 use crate::{
     Guard, Lock,
     backend::{
+        CallContext, Failure,
         common::duration::rounded,
         health::{Check, Finding},
     },
@@ -110,7 +111,7 @@ impl Client {
             Err(broken) => tried.push(broken),
         }
         // Behind the trial, in which it shows whether messages arrive.
-        let asked = self.driver().shared.backend.diagnose();
+        let asked = self.driver().shared.backend.diagnose(CallContext::NORMAL);
         let mut findings = match self.bounded(asked, "diagnose").await {
             Ok(findings) => findings,
             Err(error) => vec![unread(STORE, &error)],
@@ -119,9 +120,7 @@ impl Client {
         // Latency can be acknowledged, but not a lock that fails the trial.
         let optional = ["speed", "job records", "run markers"];
         findings.extend(tried.extract_if(.., |it| optional.contains(&it.topic)));
-        if let Some(activity) = self.driver().shared.backend.activities().first() {
-            activity.acknowledged().mark(&mut findings);
-        }
+        self.driver().shared.acknowledged.mark(&mut findings);
         findings.append(&mut tried);
         findings
     }
@@ -260,8 +259,14 @@ async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let (name, mode, ttl) = (holder.name(), holder.mode(), holder.ttl());
     let request = Request::new(name.clone(), stranger.clone(), mode, ttl);
     let acquired = client
-        .bounded(shared.backend.acquire(&request), "acquire")
+        .bounded(
+            shared.backend.acquire(CallContext::NORMAL, &request),
+            "acquire",
+        )
         .await?;
+    if let Attempt::InGrace { .. } = acquired {
+        return Err(shared.error(Failure::in_grace()));
+    }
     let token = holder.fencing_token();
     let renewals = [Renewal::new(
         name.clone(),
@@ -273,14 +278,16 @@ async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let renewed = async {
         shared
             .backend
-            .renew(&renewals)
+            .renew(CallContext::NORMAL, &renewals)
             .await
             .answers
             .pop()
             .transpose()
     };
     let renewed = client.bounded(renewed, "renew").await?;
-    let released = shared.backend.release(name, &stranger, None);
+    let released = shared
+        .backend
+        .release(CallContext::NORMAL, name, &stranger, None);
     let released = client.bounded(released, "release").await?;
     let still_holds = remaining(client, holder.owner()).await?.is_some();
     Ok(match (acquired, renewed, released, still_holds) {

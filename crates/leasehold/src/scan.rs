@@ -3,7 +3,7 @@
 use leasehold_core::Status;
 
 use crate::{
-    backend::Cursor,
+    backend::{CallContext, Cursor},
     client::Client,
     error::{Error, Result},
 };
@@ -36,7 +36,9 @@ impl Client {
         let (mut listing, mut may_restart) = (Listing::default(), true);
         let (mut cursor, mut read): (Option<Cursor>, _) = (None, 0);
         loop {
-            let call = shared.read(|| shared.backend.scan(prefix, cursor.as_ref()));
+            let from = cursor.as_ref();
+            let scan = |cx| async move { shared.backend.scan(&cx, prefix, from).await };
+            let call = shared.read(CallContext::NORMAL, scan);
             let step = match self.bounded(async { Ok(call.await) }, "list").await? {
                 Ok(step) => step,
                 Err(failure) => {

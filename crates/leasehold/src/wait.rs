@@ -35,7 +35,7 @@ impl Wait {
         let (defaults, shared) = (client.defaults(), &client.driver().shared);
         Self::chosen(request, mode, defaults.wait).unwrap_or_else(|| {
             let ttl = request.ttl.unwrap_or(defaults.ttl.get());
-            let session = shared.backend.session_timeout().unwrap_or_default();
+            let session = (shared.session.timeout)().unwrap_or_default();
             Self::outlasting(ttl.max(session), request, &defaults.jitter)
         })
     }

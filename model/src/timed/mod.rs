@@ -318,7 +318,7 @@ impl Timed {
         if verdict.is_some() && renews {
             lease.renewed(now, sent, outcome, 0);
         }
-        let lost = round.replant();
+        let lost = round.restore();
         state.send(client, Kind::Replant, lost);
         Some(())
     }

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, Guard, Mode, Renew, backend::AnyBackend};
+use leasehold::{Client, Guard, Mode, Renew, backend};
 use leasehold_testkit::{
     history::{History, What},
     sim::{cancel::drop_after, dice::Dice, noted::Noted},
@@ -55,7 +55,7 @@ async fn main() {
     let store = loop {
         // The test may be at its worst already. Only an attempt that begins after its end must succeed.
         let is_last = over.load(Ordering::Relaxed);
-        match AnyBackend::connect(url).await {
+        match backend::connect(url).await {
             Ok(store) => break store,
             Err(_) if !is_last => sleep(Duration::from_millis(100)).await,
             Err(error) => panic!("{error}"),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::backend::{Backend, FencingToken, Mode, MultiAttempt, Name, Renewal, Renewed};
+use leasehold::backend::{
+    Backend, CallContext, FencingToken, Mode, MultiAttempt, Name, Renewal, Renewed,
+};
 
 use super::{Acquisition, NAMES, Pair};
 
@@ -20,11 +22,20 @@ impl Pair {
         }
         let requests: Vec<_> = taken.iter().map(|it| it.request.clone()).collect();
         self.note(format!("acquire_all {requests:?}"));
-        let memory = self.memory.acquire_all(&requests).await.unwrap();
-        let redis = self.redis.acquire_all(&requests).await.unwrap();
+        let memory = self
+            .memory
+            .acquire_all(CallContext::NORMAL, &requests)
+            .await
+            .unwrap();
+        let redis = self
+            .redis
+            .acquire_all(CallContext::NORMAL, &requests)
+            .await
+            .unwrap();
         let busy = |it: &MultiAttempt| match it {
             MultiAttempt::Busy(at) => Some(*at),
             MultiAttempt::Granted(_) => None,
+            MultiAttempt::InGrace { .. } => panic!("no server restarts here"),
         };
         self.same(&busy(&memory), &busy(&redis));
         let (memory, redis) = (memory.granted(), redis.granted());
@@ -45,8 +56,16 @@ impl Pair {
             return;
         };
         self.note(format!("downgrade {:?} {:?}", one.name, one.owner));
-        let memory = self.memory.downgrade(&one).await.unwrap();
-        let redis = self.redis.downgrade(&other).await.unwrap();
+        let memory = self
+            .memory
+            .downgrade(CallContext::NORMAL, &one)
+            .await
+            .unwrap();
+        let redis = self
+            .redis
+            .downgrade(CallContext::NORMAL, &other)
+            .await
+            .unwrap();
         self.same(&memory, &redis);
         if let (Renewed::Renewed(_), Some((mode @ Mode::Exclusive, _))) =
             (memory, &mut self.acquisitions[at].held)
@@ -62,8 +81,16 @@ impl Pair {
         let note = (self.dice(3) > 0).then(|| format!("note {}; |", self.dice(100)));
         let note = note.as_deref();
         self.note(format!("annotate {:?} {:?} {note:?}", one.name, one.owner));
-        let memory = self.memory.annotate(&one, note).await.unwrap();
-        let redis = self.redis.annotate(&other, note).await.unwrap();
+        let memory = self
+            .memory
+            .annotate(CallContext::NORMAL, &one, note)
+            .await
+            .unwrap();
+        let redis = self
+            .redis
+            .annotate(CallContext::NORMAL, &other, note)
+            .await
+            .unwrap();
         self.same(&memory, &redis);
     }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Event, Events, Holder, HolderKind, Mode, Name, Status};
+use leasehold::backend::{
+    Backend, CallContext, Event, Events, Holder, HolderKind, Mode, Name, Status,
+};
 use leasehold_testkit::scan_all;
 use tokio::time::timeout;
 
@@ -11,8 +13,16 @@ use super::{Acquisition, NAMES, Pair};
 impl Pair {
     pub(super) async fn inspect(&mut self) {
         for name in NAMES.map(|name| Name::new(name).unwrap()) {
-            let memory = self.memory.inspect(&name).await.unwrap();
-            let redis = self.redis.inspect(&name).await.unwrap();
+            let memory = self
+                .memory
+                .inspect(CallContext::NORMAL, &name)
+                .await
+                .unwrap();
+            let redis = self
+                .redis
+                .inspect(CallContext::NORMAL, &name)
+                .await
+                .unwrap();
             self.compare_status(&memory, &redis);
         }
     }

@@ -2,19 +2,17 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use leasehold::{
-    backend::{
-        Backend, Capabilities, Cursor, EVENT_BUFFER, Event, Events, Failure, MultiAttempt, Replies,
-        ScanStep, Status,
-    },
-    clock::Clock,
+use leasehold::backend::{
+    Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, EVENT_BUFFER,
+    Event, Failure, MultiAttempt, Replies, ScanStep, Status,
 };
 use leasehold_core::{
-    Attempt, ClientId, FencingToken, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
+    Attempt, FencingToken, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
     acquisition::handed_over,
 };
 use leasehold_testkit::sim::{self, Stage};
@@ -107,10 +105,11 @@ impl<P: Protocol> Backend for Audited<P> {
         self.store.capabilities()
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        let mut events = self.store.attach(client);
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let mut attachment = self.store.attach(client);
         let auditor = Arc::clone(&self.auditor);
         let (sender, receiver) = mpsc::channel(EVENT_BUFFER);
+        let mut events = mem::replace(&mut attachment.events, receiver.into());
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 if let Event::Granted {
@@ -122,95 +121,147 @@ impl<P: Protocol> Backend for Audited<P> {
                 let _ = sender.send(event).await;
             }
         });
-        receiver
+        attachment
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let call = self.auditor.attempt(request);
-        let attempt = self.store.acquire(request).await?;
-        if let Attempt::Granted(it) = &attempt {
-            self.auditor.granted(request, call, it.token, it.first);
-        }
-        Ok(attempt)
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            let call = self.auditor.attempt(request);
+            let attempt = self.store.acquire(cx, request).await?;
+            if let Attempt::Granted(it) = &attempt {
+                self.auditor.granted(request, call, it.token, it.first);
+            }
+            Ok(attempt)
+        })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        let calls = Vec::from_iter(requests.iter().map(|it| (it, self.auditor.attempt(it))));
-        let attempt = self.store.acquire_all(requests).await?;
-        let grants = attempt.clone().granted().unwrap_or_default();
-        for ((request, call), it) in calls.into_iter().zip(grants) {
-            self.auditor.granted(request, call, it.token, it.first);
-        }
-        Ok(attempt)
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move {
+            let calls = Vec::from_iter(requests.iter().map(|it| (it, self.auditor.attempt(it))));
+            let attempt = self.store.acquire_all(cx, requests).await?;
+            let grants = attempt.clone().granted().unwrap_or_default();
+            for ((request, call), it) in calls.into_iter().zip(grants) {
+                self.auditor.granted(request, call, it.token, it.first);
+            }
+            Ok(attempt)
+        })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let call = self.store.link.begin_call();
-        let (replies, renewals) = (self.store.renew(renewals).await, renewals.to_vec());
-        replies.map(move |at, answer| {
-            answer.inspect(|it| {
-                self.auditor
-                    .renewed(&renewals[at], call.clone(), *it, false)
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let call = self.store.link.begin_call();
+            let (replies, renewals) = (self.store.renew(cx, renewals).await, renewals.to_vec());
+            replies.map(move |at, answer| {
+                answer.inspect(|it| {
+                    self.auditor
+                        .renewed(&renewals[at], call.clone(), *it, false)
+                })
             })
         })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let hold = min_hold.and_then(|it| self.auditor.rest_of_hold(owner, it));
-        let server = &self.store.link.server;
-        server.audit(|it| it.release(owner, hold.unwrap_or_default()));
-        self.store.release(name, owner, min_hold).await
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            let hold = min_hold.and_then(|it| self.auditor.rest_of_hold(owner, it));
+            let server = &self.store.link.server;
+            server.audit(|it| it.release(owner, hold.unwrap_or_default()));
+            self.store.release(cx, name, owner, min_hold).await
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let call = self.store.link.begin_call();
-        let answer = self.store.detach(renewal).await?;
-        let is_exclusive = !renewal.mode.is_shared();
-        self.auditor.renewed(renewal, call, answer, is_exclusive);
-        Ok(answer)
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let call = self.store.link.begin_call();
+            let answer = self.store.detach(cx, renewal).await?;
+            let is_exclusive = !renewal.mode.is_shared();
+            self.auditor.renewed(renewal, call, answer, is_exclusive);
+            Ok(answer)
+        })
     }
 
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let link = &self.store.link;
-        let call = link.begin_call();
-        link.server.audit(|it| it.downgrade(&renewal.owner));
-        let answer = self.store.downgrade(renewal).await?;
-        self.auditor.renewed(renewal, call, answer, false);
-        Ok(answer)
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let link = &self.store.link;
+            let call = link.begin_call();
+            link.server.audit(|it| it.downgrade(&renewal.owner));
+            let answer = self.store.downgrade(cx, renewal).await?;
+            self.auditor.renewed(renewal, call, answer, false);
+            Ok(answer)
+        })
     }
 
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        let call = self.store.link.begin_call();
-        let answer = self.store.annotate(renewal, note).await?;
-        self.auditor.renewed(renewal, call, answer, false);
-        Ok(answer)
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let call = self.store.link.begin_call();
+            let answer = self.store.annotate(cx, renewal, note).await?;
+            self.auditor.renewed(renewal, call, answer, false);
+            Ok(answer)
+        })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.store.inspect(name).await
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        self.store.inspect(cx, name)
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.store.scan(prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        self.store.scan(cx, prefix, cursor)
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        let server = &self.store.link.server;
-        server.audit(|it| it.void(observed, i64::MAX));
-        self.store.force_release(name, observed).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            let server = &self.store.link.server;
+            server.audit(|it| it.void(observed, i64::MAX));
+            self.store.force_release(cx, name, observed).await
+        })
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        self.store.ping().await
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        self.store.clock()
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.store.ping(cx)
     }
 }
 

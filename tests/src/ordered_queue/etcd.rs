@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::backend::{
-    Capabilities, Failure,
+    CallContext, Capabilities, Failure,
     etcd::{
         self,
         transport::{self, CallError, Command, Keys, Reply, Transport, Watch, WatchEvent},
@@ -42,7 +42,11 @@ impl Transport for Link {
         0
     }
 
-    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, CallError> {
+    async fn txn(
+        &self,
+        _: &CallContext,
+        txn: &TxnRequest,
+    ) -> Result<Reply<TxnResponse>, CallError> {
         let (rpc, txn) = (kind(txn), txn.clone());
         let request = move |state: &mut State| {
             // etcd evaluates all comparisons and checks all leases before it writes.
@@ -60,18 +64,22 @@ impl Transport for Link {
         }
     }
 
-    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, CallError> {
+    async fn range(
+        &self,
+        _: &CallContext,
+        range: &RangeRequest,
+    ) -> Result<RangeResponse, CallError> {
         let range = range.clone();
         Ok(self.call(Rpc::Read, move |it| read(it, &range)).await?)
     }
 
-    async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
+    async fn grant(&self, _: &CallContext, seconds: i64) -> Result<(i64, i64), Failure> {
         let ttl = Duration::from_secs(seconds.unsigned_abs());
         let id = self.call(Rpc::Grant, move |it| it.grant(ttl)).await?;
         Ok((id, seconds))
     }
 
-    async fn keep_alive(&self, ids: &[i64]) -> Result<Vec<i64>, Failure> {
+    async fn keep_alive(&self, _: &CallContext, ids: &[i64]) -> Result<Vec<i64>, Failure> {
         let ids = ids.to_vec();
         let request = move |state: &mut State| {
             let ttls = ids.iter().map(|&id| state.keep_alive(id));
@@ -80,11 +88,15 @@ impl Transport for Link {
         Ok(self.call_with_retry(Rpc::KeepAlive, request).await?.0)
     }
 
-    async fn revoke(&self, id: i64) -> Result<(), Failure> {
+    async fn revoke(&self, _: &CallContext, id: i64) -> Result<(), Failure> {
         self.call(Rpc::Revoke, move |it| it.revoke(id)).await
     }
 
-    async fn times_to_live(&self, ids: &[i64]) -> Result<Vec<TimeToLiveResponse>, Failure> {
+    async fn times_to_live(
+        &self,
+        _: &CallContext,
+        ids: &[i64],
+    ) -> Result<Vec<TimeToLiveResponse>, Failure> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }

@@ -1,9 +1,9 @@
 //! The requests of the `Register` trait, and how a server with each profile executes them.
 
 use leasehold::backend::{
-    ClientId, Cursor, Failure,
+    CallContext, ClientId, Cursor, Failure,
     register::{
-        Change, Claim, Claimed, Found, Listener, Pace, Register, ScannedKeys, Swap, Swapped,
+        Change, Claim, Claimed, Found, Listener, Properties, Register, ScannedKeys, Swap, Swapped,
         Written,
     },
 };
@@ -40,25 +40,33 @@ impl Way {
 impl Register for Way {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "simulated"
+    fn properties(&self) -> Properties {
+        let mut properties = Properties::new("simulated");
+        properties.can_claim = self.profile() == Profile::Postgres;
+        properties.keeps_free_values = self.profile() == Profile::Bucket;
+        properties.max_in_flight = match self.profile() {
+            Profile::MySql => 8,
+            _ => 1 << 20,
+        };
+        properties.writes_several = self.profile() != Profile::Bucket;
+        properties.can_forget_holds = self.profile().is_sql();
+        properties.pace = self.shelf.pace;
+        properties.notifies = self.profile() != Profile::Bucket;
+        properties.polls = self.profile() == Profile::MySql;
+        properties
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         let key = key.to_owned();
         self.send(move |shelf| shelf.read(&key)).await
     }
 
-    async fn open(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn open(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         let key = key.to_owned();
         self.send(move |shelf| shelf.open(&key)).await
     }
 
-    fn can_claim(&self) -> bool {
-        self.profile() == Profile::Postgres
-    }
-
-    async fn claim(&self, claim: Claim<'_>) -> Result<Claimed<u64>, Failure> {
+    async fn claim(&self, _: &CallContext, claim: Claim<'_>) -> Result<Claimed<u64>, Failure> {
         let (key, text) = (claim.key.to_owned(), claim.text.to_owned());
         let (clock, deadline) = (self.clock.clone(), claim.deadline);
         let claim = move |shelf: &Shelf| {
@@ -75,14 +83,18 @@ impl Register for Way {
         self.send(claim).await
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         let updates = Vec::from_iter(changes.iter().map(Update::new));
         self.send(move |shelf| shelf.write(&updates)).await
     }
 
-    async fn swap(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
+    async fn swap(&self, _: &CallContext, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
         if !self.profile().is_sql() {
-            return Ok((self.write(&[swap.change]).await?, None));
+            return Ok((self.write(CallContext::NORMAL, &[swap.change]).await?, None));
         }
         let update = Update::new(&swap.change);
         let hinted = swap.hinted.map(str::to_owned);
@@ -106,45 +118,15 @@ impl Register for Way {
         self.hints.lock().unwrap().remove(key)
     }
 
-    fn keeps_free_values(&self) -> bool {
-        self.profile() == Profile::Bucket
-    }
-
-    fn max_in_flight(&self) -> usize {
-        match self.profile() {
-            Profile::MySql => 8,
-            _ => 1 << 20,
-        }
-    }
-
-    fn writes_several(&self) -> bool {
-        self.profile() != Profile::Bucket
-    }
-
     async fn scan(
         &self,
+        _: &CallContext,
         prefix: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         let values = self.shelf.values.lock().unwrap();
         let keys = values.values.keys().filter(|key| key.starts_with(prefix));
         Ok((keys.map(|key| (key.clone(), None)).collect(), None))
-    }
-
-    fn can_forget_holds(&self) -> bool {
-        self.profile().is_sql()
-    }
-
-    fn pace(&self) -> Pace {
-        self.shelf.pace
-    }
-
-    fn tells(&self) -> bool {
-        self.profile() != Profile::Bucket
-    }
-
-    fn polls(&self) -> bool {
-        self.profile() == Profile::MySql
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

@@ -13,7 +13,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        Backend, Mode, Name,
+        Backend, CallContext, Mode, Name,
         redis::{Config, Dialed, Keys, Prefix, Redis, Stream},
     },
     clock::Clock,
@@ -230,13 +230,15 @@ impl Shore {
             return false;
         };
         let name = Name::new(name).unwrap();
-        let Ok(status) = operator.inspect(&name).await else {
+        let Ok(status) = operator.inspect(CallContext::NORMAL, &name).await else {
             return false;
         };
         let mut freed = status.holders.len() == 1;
         for holder in status.holders {
             freed &= holder.mode == Mode::Exclusive;
-            let done = operator.force_release(&name, &holder.value).await;
+            let done = operator
+                .force_release(CallContext::NORMAL, &name, &holder.value)
+                .await;
             freed &= done.is_ok_and(|done| done);
         }
         freed

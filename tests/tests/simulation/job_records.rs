@@ -18,8 +18,10 @@ use std::{
 use leasehold::{
     Client, ErrorKind, JobEnding, JobOutcome, JobRecord, OncePer,
     backend::{
-        Cursor, Failure,
-        register::{Change, Found, Register, RegisterStore, ScannedKeys, Settings, Written},
+        CallContext, Cursor, Failure,
+        register::{
+            Change, Found, Properties, Register, RegisterStore, ScannedKeys, Settings, Written,
+        },
     },
     clock::Clock,
     random::Random,
@@ -67,11 +69,11 @@ impl Link {
 impl Register for Link {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "table"
+    fn properties(&self) -> Properties {
+        Properties::new("table")
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         self.reach(key).await?;
         let row = self.rows.lock().unwrap().get(key).cloned();
         Ok(row.map(|(version, text, at)| Found {
@@ -82,7 +84,11 @@ impl Register for Link {
         }))
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         let change = &changes[0];
         self.reach(change.key).await?;
         let mut rows = self.rows.lock().unwrap();
@@ -100,6 +106,7 @@ impl Register for Link {
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {

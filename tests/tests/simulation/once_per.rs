@@ -14,9 +14,11 @@ use std::{
 use leasehold::{
     Client, ErrorKind, JobCall, JobEnding, RunError,
     backend::{
-        Cursor, Failure,
+        CallContext, Cursor, Failure,
         memory::Memory,
-        register::{Change, Found, Register, RegisterStore, ScannedKeys, Settings, Written},
+        register::{
+            Change, Found, Properties, Register, RegisterStore, ScannedKeys, Settings, Written,
+        },
     },
     clock::Clock,
     random::Random,
@@ -36,11 +38,11 @@ struct Row(Arc<Mutex<Option<(u64, String, Instant)>>>);
 impl Register for Row {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "row"
+    fn properties(&self) -> Properties {
+        Properties::new("row")
     }
 
-    async fn read(&self, _: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, _: &str) -> Result<Option<Found<u64>>, Failure> {
         let row = self.0.lock().unwrap().clone();
         Ok(row.map(|(version, text, at)| Found {
             version,
@@ -50,7 +52,11 @@ impl Register for Row {
         }))
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         let mut row = self.0.lock().unwrap();
         let version = row.as_ref().map(|row| row.0);
         if version != changes[0].seen.copied() {
@@ -63,6 +69,7 @@ impl Register for Row {
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {

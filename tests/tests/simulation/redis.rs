@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
-use leasehold::backend::{Attempt, Backend as _, redis};
+use leasehold::backend::{Attempt, Backend as _, CallContext, redis};
 use leasehold_core::{ClientId, Label, Mode, Name, Owner, Request, Ttl};
 use leasehold_testkit::{
     checker::Check,
@@ -251,7 +251,10 @@ async fn permits_of_a_deleted_lock_do_not_count_in_the_next_phase() {
             let owner = Owner::new(number, &ClientId::new(1), "host", 1, &Label::default());
             let (name, mode) = (Name::new("pool").unwrap(), Mode::permits(2, 1).unwrap());
             let request = Request::new(name, owner, mode, Ttl::DEFAULT);
-            matches!(store.acquire(&request).await.unwrap(), Attempt::Granted(_))
+            matches!(
+                store.acquire(CallContext::NORMAL, &request).await.unwrap(),
+                Attempt::Granted(_)
+            )
         };
         assert!(is_granted(1).await);
         assert!(evict("lock:pool"));

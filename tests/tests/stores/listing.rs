@@ -5,14 +5,11 @@
 
 #![allow(clippy::large_futures, clippy::future_not_send)]
 
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use leasehold::{
     Client, Guard,
-    backend::{
-        AnyBackend, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Name, Owner,
-        Released, Renewal, Renewed, Replies, Request, ScanStep, Status, health::Verdict,
-    },
+    backend::{self, Backend, BoxFuture, CallContext, Cursor, Failure, ScanStep, health::Verdict},
 };
 use leasehold_testkit::{
     deployments::{Kind, Servers},
@@ -317,44 +314,20 @@ fn scans(server: &RedisServer) -> usize {
 /// Runs one step of a scan at a time. The client hedges a step that takes over a second, so the
 /// cost would otherwise depend on the machine's load.
 #[derive(Debug)]
-struct Unhedged(AnyBackend, Mutex<()>);
+struct Unhedged(Arc<dyn Backend>, Mutex<()>);
 
 impl Backend for Unhedged {
-    fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
-    }
-    fn attach(&self, client: &ClientId) -> Events {
-        self.0.attach(client)
-    }
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.0.acquire(request).await
-    }
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.0.renew(renewals).await
-    }
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.0.release(name, owner, min_hold).await
-    }
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.0.detach(renewal).await
-    }
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.0.inspect(name).await
-    }
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.0.force_release(name, observed).await
-    }
-    async fn ping(&self) -> Result<(), Failure> {
-        self.0.ping().await
-    }
+    backend::forward!(to self.0, except scan);
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        let _turn = self.1.lock().await;
-        self.0.scan(prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        Box::pin(async move {
+            let _turn = self.1.lock().await;
+            self.0.scan(cx, prefix, cursor).await
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::{
     Client, ErrorKind,
     backend::{
+        CallContext,
         mysql::{Config, Mysql},
         register::{Register, SweepRange},
     },
@@ -47,8 +48,11 @@ async fn names_leave_nothing_behind_and_tokens_rise_in_their_next_life() {
     let old = "UPDATE leasehold_locks SET written = written - INTERVAL 1 HOUR, \
         token = IF(name = '7', ?, token)";
     sqlx::query(old).bind(ahead).execute(&pool).await.unwrap();
-    store.register().purge().await.unwrap();
-    let stale = store.register().stale_keys(&SweepRange::default()).await;
+    store.register().purge(CallContext::NORMAL).await.unwrap();
+    let stale = store
+        .register()
+        .stale_keys(CallContext::NORMAL, &SweepRange::default())
+        .await;
     assert_eq!(stale.unwrap().0, ["held"]);
     let rows = "SELECT count(*) FROM leasehold_locks WHERE name <> '~removed'";
     let rows: i64 = sqlx::query_scalar(rows).fetch_one(&pool).await.unwrap();

@@ -56,12 +56,7 @@ fn library(file: &File, backends: &[&str]) -> Vec<Finding> {
         .strip_prefix(BACKENDS)
         .and_then(|rest| rest.split_once('/'));
     let own = own.map(|(folder, _)| folder);
-    let chooses = [
-        "connect.rs",
-        "lib.rs",
-        "backend/mod.rs",
-        "backend/erased.rs",
-    ];
+    let chooses = ["connect.rs", "lib.rs", "backend/mod.rs"];
     let chooses = chooses
         .iter()
         .any(|name| file.path == format!("{LIBRARY}{name}"));

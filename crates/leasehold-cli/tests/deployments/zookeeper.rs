@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    sync::Arc,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -9,7 +10,7 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        AnyBackend, Backend, Renewal, Renewed,
+        Backend, CallContext, Renewal, Renewed,
         zookeeper::{Config, ZooKeeper},
     },
 };
@@ -81,7 +82,7 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     let first = ensemble.url();
     assert_eq!(granted_ttl(&first).unwrap(), 40);
     let store = block_on(ZooKeeper::connect(Config::from_url(&first).unwrap())).unwrap();
-    let store = AnyBackend::new(store);
+    let store = Arc::new(store);
     let client = block_on(async { Client::new(store.clone()) }).unwrap();
     let older = block_on(client.lock("older").with_ttl(MINUTE).acquire()).unwrap();
     let (name, owner) = (older.name().clone(), older.owner().clone());
@@ -97,7 +98,7 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     let begun = Instant::now();
     // A session from before gets the window too.
     loop {
-        let renewed = block_on(store.renew(&renewal)).answers;
+        let renewed = block_on(store.renew(CallContext::NORMAL, &renewal)).answers;
         if let [Ok(Renewed::Renewed(ttl))] = renewed[..] {
             assert_eq!(ttl.get().as_secs(), 18);
             break;

@@ -31,7 +31,7 @@ pub enum Verdict {
     Missed,
 }
 
-/// One round. Answers that come after its verdict only tell where to replant.
+/// One round. Answers that come after its verdict only tell where to restore.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Extension {
     size: Size,
@@ -84,7 +84,7 @@ impl Extension {
 
     /// The nodes that lost the lease and are to have it again: once for each, and only after a
     /// majority kept it. They count from the next round on.
-    pub fn replant(&mut self) -> Nodes {
+    pub fn restore(&mut self) -> Nodes {
         if self.verdict != Some(Verdict::Kept) {
             return Nodes::NONE;
         }
@@ -127,12 +127,12 @@ mod tests {
         round.answered(0, Reply::Missing);
         round.answered(1, Reply::Kept);
         round.answered(2, Reply::Kept);
-        assert!(round.replant().is_empty(), "no majority yet");
+        assert!(round.restore().is_empty(), "no majority yet");
         assert_eq!(round.answered(3, Reply::Kept), Some(Verdict::Kept));
-        assert!(round.replant().iter().eq([0]));
-        assert!(round.replant().is_empty(), "once");
+        assert!(round.restore().iter().eq([0]));
+        assert!(round.restore().is_empty(), "once");
         assert_eq!(round.answered(4, Reply::Missing), None);
-        assert!(round.replant().iter().eq([4]), "late ones too");
+        assert!(round.restore().iter().eq([4]), "late ones too");
     }
 
     #[test]

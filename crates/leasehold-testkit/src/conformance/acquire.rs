@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Attempt, Backend, HolderKind, Mode, Released};
+use leasehold::backend::{Attempt, Backend, CallContext, HolderKind, Mode, Released};
 
 use super::{
     LONG, Peer, SHORT, SOON, Store,
@@ -174,7 +174,7 @@ pub async fn b25_a_dropped_acquire_leaves_nothing_after_its_withdrawal(store: &S
     let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
     for polls in 0..12 {
         let request = waiting(request("dropped", &peer.owner()), 0, None);
-        super::peer::poll_times(peer.backend.acquire(&request), polls).await;
+        super::peer::poll_times(peer.backend.acquire(CallContext::NORMAL, &request), polls).await;
         peer.release("dropped", &request.owner).await;
         let status = peer.status("dropped").await;
         assert!(
@@ -189,6 +189,6 @@ pub async fn b25_a_dropped_acquire_leaves_nothing_after_its_withdrawal(store: &S
 /// The store answers a ping, and says what it is.
 pub async fn a_store_answers_and_has_a_name(store: &Store) {
     let peer = Peer::join(store).await;
-    peer.backend.ping().await.unwrap();
+    peer.backend.ping(CallContext::NORMAL).await.unwrap();
     assert!(!peer.backend.capabilities().name.is_empty());
 }

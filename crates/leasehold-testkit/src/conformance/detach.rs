@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{
     ErrorKind,
-    backend::{Backend, Released, Renewed},
+    backend::{Backend, CallContext, Released, Renewed},
 };
 
 use super::{BRIEF, LONG, Lease, Peer, SOON, Store, peer::request, renew::remaining};
@@ -15,13 +15,20 @@ async fn supported(peer: &Peer) -> bool {
         return true;
     }
     let lease = peer.take("unsupported").await;
-    let refused = peer.backend.detach(&lease.renewal(LONG)).await.unwrap_err();
+    let refused = peer
+        .backend
+        .detach(CallContext::NORMAL, &lease.renewal(LONG))
+        .await
+        .unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
     false
 }
 
 async fn detach(peer: &Peer, lease: &Lease, ttl: Duration) -> Renewed {
-    peer.backend.detach(&lease.renewal(ttl)).await.unwrap()
+    peer.backend
+        .detach(CallContext::NORMAL, &lease.renewal(ttl))
+        .await
+        .unwrap()
 }
 
 /// A detached lease stays when its client is gone, and another client can renew and release it.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Attempt, Backend, Event, HolderKind, Released};
+use leasehold::backend::{Attempt, Backend, CallContext, Event, HolderKind, Released};
 
 use super::{
     LONG, Peer, SOON, Store,
@@ -11,7 +11,7 @@ use super::{
 
 async fn force_release(peer: &Peer, text: &str, observed: &str) -> bool {
     peer.backend
-        .force_release(&name(text), observed)
+        .force_release(CallContext::NORMAL, &name(text), observed)
         .await
         .unwrap()
 }
@@ -103,7 +103,7 @@ pub async fn a_kept_name_is_freed(store: &Store) {
     let long = Some(Duration::from_secs(30));
     assert_eq!(
         peer.backend
-            .release(&lease.name, &lease.owner, long)
+            .release(CallContext::NORMAL, &lease.name, &lease.owner, long)
             .await
             .unwrap(),
         Released::Kept

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold::backend::{Backend, Status};
+use leasehold::backend::{Backend, CallContext, Status};
 
 use super::{Peer, SHORT, SOON, Store, peer::name};
 
@@ -44,7 +44,11 @@ pub async fn looking_changes_nothing(store: &Store) {
 /// A name that was never locked is free and has no waiters.
 pub async fn an_unknown_name_is_free(store: &Store) {
     let peer = Peer::join(store).await;
-    let status = peer.backend.inspect(&name("unknown")).await.unwrap();
+    let status = peer
+        .backend
+        .inspect(CallContext::NORMAL, &name("unknown"))
+        .await
+        .unwrap();
     assert_eq!(status.name, "unknown");
     assert!(status.is_free() && status.waiters.is_empty());
     assert!(list(&peer, "").await.is_empty());

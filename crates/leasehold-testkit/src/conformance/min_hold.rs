@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, HolderKind, Released, Renewed, Request},
+    backend::{Attempt, Backend, CallContext, HolderKind, Released, Renewed, Request},
 };
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ async fn supported(peer: &Peer) -> bool {
     }
     let refused = peer
         .backend
-        .acquire(&brief(peer, "unsupported"))
+        .acquire(CallContext::NORMAL, &brief(peer, "unsupported"))
         .await
         .unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
@@ -43,7 +43,12 @@ pub async fn an_early_release_keeps_the_name(store: &Store) {
     let lease = peer.granted(&brief(&peer, "cron")).await;
     let kept = peer
         .backend
-        .release(&lease.name, &lease.owner, Some(MIN_HOLD))
+        .release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            Some(MIN_HOLD),
+        )
         .await
         .unwrap();
     assert_eq!(kept, Released::Kept);
@@ -78,7 +83,12 @@ pub async fn an_owner_that_released_is_used_up(store: &Store) {
     let request = brief(&peer, "used up");
     let lease = peer.granted(&request).await;
     peer.backend
-        .release(&lease.name, &lease.owner, Some(MIN_HOLD))
+        .release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            Some(MIN_HOLD),
+        )
         .await
         .unwrap();
     assert_eq!(peer.ask(&request).await, Attempt::Ended);
@@ -100,7 +110,12 @@ pub async fn a_late_release_frees_the_name(store: &Store) {
     tokio::time::sleep(MIN_HOLD + Duration::from_millis(50)).await;
     let released = peer
         .backend
-        .release(&lease.name, &lease.owner, Some(MIN_HOLD))
+        .release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            Some(MIN_HOLD),
+        )
         .await
         .unwrap();
     assert_eq!(released, Released::Released);
@@ -118,7 +133,12 @@ pub async fn a_minimum_above_the_ttl_counts(store: &Store) {
     let begun = Instant::now();
     let lease = peer.granted(&request).await;
     peer.backend
-        .release(&lease.name, &lease.owner, Some(MIN_HOLD))
+        .release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            Some(MIN_HOLD),
+        )
         .await
         .unwrap();
     let next = super::peer::request("longer than ttl", &other.owner());
@@ -147,9 +167,12 @@ pub async fn a_holder_can_add_a_minimum_of_weeks(store: &Store) {
         assert_eq!(holder.kind, kind);
         let left = holder.remaining.unwrap();
         assert!((14 * DAY..17 * DAY).contains(&left), "{holder:?}");
-        let release = peer
-            .backend
-            .release(&lease.name, &lease.owner, request.min_hold);
+        let release = peer.backend.release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            request.min_hold,
+        );
         release.await.unwrap();
     }
 }
@@ -183,7 +206,12 @@ pub async fn a_waiter_is_served_after_the_minimum(store: &Store) {
     let lease = peer.granted(&brief(&peer, "waited for")).await;
     let (wait, _) = waiter.queue("waited for").await;
     peer.backend
-        .release(&lease.name, &lease.owner, Some(MIN_HOLD))
+        .release(
+            CallContext::NORMAL,
+            &lease.name,
+            &lease.owner,
+            Some(MIN_HOLD),
+        )
         .await
         .unwrap();
     waiter.granted_within(&wait, SOON).await;

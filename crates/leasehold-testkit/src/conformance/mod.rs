@@ -32,7 +32,7 @@
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use leasehold::backend::{AnyBackend, Backend, Capabilities, FencingToken};
+use leasehold::backend::{Backend, Capabilities, FencingToken};
 
 pub use self::peer::{BRIEF, LONG, Lease, Peer, SHORT, SOON};
 
@@ -83,14 +83,14 @@ pub struct Store {
     connect: Box<dyn Fn() -> Connecting + Send + Sync>,
 }
 
-type Connecting = Pin<Box<dyn Future<Output = AnyBackend> + Send>>;
+type Connecting = Pin<Box<dyn Future<Output = Arc<dyn Backend>> + Send>>;
 
 impl Store {
     pub(crate) async fn start<T: Topology>() -> Self {
         let store = Arc::new(T::start().await);
         let connect = move || -> Connecting {
             let store = Arc::clone(&store);
-            Box::pin(async move { AnyBackend::new(store.connect().await) })
+            Box::pin(async move { Arc::new(store.connect().await) as Arc<dyn Backend> })
         };
         Self {
             is_virtual: T::VIRTUAL,
@@ -99,7 +99,7 @@ impl Store {
     }
 
     /// As [`Topology::connect`].
-    pub async fn connect(&self) -> AnyBackend {
+    pub async fn connect(&self) -> Arc<dyn Backend> {
         (self.connect)().await
     }
 }

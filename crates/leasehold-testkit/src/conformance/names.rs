@@ -1,6 +1,6 @@
 //! Any allowed text is a name, and two texts are two names.
 
-use leasehold::backend::{Backend, Released};
+use leasehold::backend::{Backend, CallContext, Released};
 
 use super::{Peer, Store};
 
@@ -87,7 +87,11 @@ pub async fn different_names_are_different_locks(store: &Store) {
     let mut expected = odd_names();
     let (mut listed, mut after) = (Vec::new(), None);
     loop {
-        let page = peer.backend.scan("", after.as_ref()).await.unwrap();
+        let page = peer
+            .backend
+            .scan(CallContext::NORMAL, "", after.as_ref())
+            .await
+            .unwrap();
         listed.extend(page.entries.into_iter().map(|entry| entry.name));
         after = page.next;
         if after.is_none() {

@@ -1,11 +1,11 @@
 //! One client of the store under test, as the driver would use it.
 
-use std::{future::Future, task::Poll, time::Duration};
+use std::{future::Future, sync::Arc, task::Poll, time::Duration};
 
 use leasehold::{
     backend::{
-        AnyBackend, Attempt, Backend, Busy, ClientId, Event, Events, FencingToken, Grant, Mode,
-        Name, Owner, Queued, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
+        Attempt, Backend, Busy, CallContext, ClientHandle, ClientId, Event, Events, FencingToken,
+        Grant, Mode, Name, Owner, Queued, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
     },
     random::Random,
 };
@@ -28,7 +28,7 @@ pub const SOON: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Peer {
     /// Its handle on the store.
-    pub backend: AnyBackend,
+    pub backend: Arc<dyn Backend>,
     client: ClientId,
     events: Events,
 }
@@ -91,7 +91,7 @@ impl Peer {
     pub async fn join(store: &Store) -> Self {
         let backend = store.connect().await;
         let client = ClientId::new(Random::system().bits());
-        let events = backend.attach(&client);
+        let events = backend.attach(ClientHandle::new(client.clone())).events;
         Self {
             backend,
             client,
@@ -113,7 +113,10 @@ impl Peer {
 
     /// Sends one attempt, which must be answered.
     pub async fn ask(&self, request: &Request) -> Attempt {
-        self.backend.acquire(request).await.unwrap()
+        self.backend
+            .acquire(CallContext::NORMAL, request)
+            .await
+            .unwrap()
     }
 
     /// Sends one attempt, which must be granted.
@@ -196,14 +199,18 @@ impl Peer {
     /// Releases or withdraws.
     pub async fn release(&self, text: &str, owner: &Owner) -> Released {
         self.backend
-            .release(&name(text), owner, None)
+            .release(CallContext::NORMAL, &name(text), owner, None)
             .await
             .unwrap()
     }
 
     /// Renews one lease to `ttl`.
     pub async fn renew(&self, lease: &Lease, ttl: Duration) -> Renewed {
-        let answers = self.backend.renew(&[lease.renewal(ttl)]).await.answers;
+        let answers = self
+            .backend
+            .renew(CallContext::NORMAL, &[lease.renewal(ttl)])
+            .await
+            .answers;
         let [answer] = &answers[..] else {
             panic!("one renewal, {} answers", answers.len())
         };
@@ -212,7 +219,10 @@ impl Peer {
 
     /// Who holds and who waits.
     pub async fn status(&self, text: &str) -> Status {
-        self.backend.inspect(&name(text)).await.unwrap()
+        self.backend
+            .inspect(CallContext::NORMAL, &name(text))
+            .await
+            .unwrap()
     }
 
     /// The values of those that hold `text`.

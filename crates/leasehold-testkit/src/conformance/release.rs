@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::Released;
+use leasehold::backend::{CallContext, Released};
 use tokio::time::{Instant, sleep};
 
 use super::{BRIEF, Peer, SHORT, SOON, Store, peer::request};
@@ -104,7 +104,9 @@ pub async fn b25_a_dropped_release_can_be_repeated(store: &Store) {
     let peer = Peer::join(store).await;
     for polls in 0..12 {
         let lease = peer.take("cut short").await;
-        let release = peer.backend.release(&lease.name, &lease.owner, None);
+        let release = peer
+            .backend
+            .release(CallContext::NORMAL, &lease.name, &lease.owner, None);
         super::peer::poll_times(release, polls).await;
         peer.release("cut short", &lease.owner).await;
         assert!(peer.status("cut short").await.is_free(), "{polls}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Released, Renewed};
+use leasehold::backend::{Backend, CallContext, Released, Renewed};
 use tokio::time::{Instant, sleep};
 
 use super::{LONG, Lease, Peer, SHORT, SOON, Store, peer::request};
@@ -59,7 +59,7 @@ pub async fn b02_a_renewal_never_creates(store: &Store) {
     let forced = peer.take("forced").await;
     assert!(
         peer.backend
-            .force_release(&forced.name, forced.owner.as_str())
+            .force_release(CallContext::NORMAL, &forced.name, forced.owner.as_str())
             .await
             .unwrap()
     );
@@ -116,7 +116,13 @@ pub async fn the_fencing_token_is_compared(store: &Store) {
 /// A batch is answered item by item, in its order.
 pub async fn a_batch_is_answered_in_order(store: &Store) {
     let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
-    assert!(peer.backend.renew(&[]).await.answers.is_empty());
+    assert!(
+        peer.backend
+            .renew(CallContext::NORMAL, &[])
+            .await
+            .answers
+            .is_empty()
+    );
     let mut leases: Vec<Lease> = Vec::new();
     for index in 0..40 {
         let lease = peer.take(&format!("batch {index}")).await;
@@ -129,7 +135,11 @@ pub async fn a_batch_is_answered_in_order(store: &Store) {
         leases.push(lease);
     }
     let renewals: Vec<_> = leases.iter().map(|lease| lease.renewal(LONG)).collect();
-    let answers = peer.backend.renew(&renewals).await.answers;
+    let answers = peer
+        .backend
+        .renew(CallContext::NORMAL, &renewals)
+        .await
+        .answers;
     assert_eq!(answers.len(), leases.len());
     for (index, answer) in answers.into_iter().enumerate() {
         let answer = answer.unwrap();
@@ -152,7 +162,11 @@ pub async fn a_large_batch_is_answered_in_full(store: &Store) {
     // A busy machine can exceed the store's timeout. One attempt still has to renew them all.
     let begun = Instant::now();
     loop {
-        let answers = peer.backend.renew(&renewals).await.answers;
+        let answers = peer
+            .backend
+            .renew(CallContext::NORMAL, &renewals)
+            .await
+            .answers;
         assert_eq!(answers.len(), renewals.len());
         for answer in &answers {
             match answer {

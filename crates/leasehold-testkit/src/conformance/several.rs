@@ -2,7 +2,7 @@
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Mode, MultiAttempt, Renewed, Request},
+    backend::{Attempt, Backend, CallContext, Mode, MultiAttempt, Renewed, Request},
 };
 
 use super::{LONG, Lease, Peer, SOON, Store, peer::request, peer::waiting};
@@ -21,7 +21,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
     if !peer.backend.capabilities().multi_lock {
         let refused = peer
             .backend
-            .acquire_all(&requests(&peer, &names))
+            .acquire_all(CallContext::NORMAL, &requests(&peer, &names))
             .await
             .unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
@@ -30,7 +30,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
     let single = other.take("{several}/b").await;
     assert_eq!(
         peer.backend
-            .acquire_all(&requests(&peer, &names))
+            .acquire_all(CallContext::NORMAL, &requests(&peer, &names))
             .await
             .unwrap(),
         MultiAttempt::Busy(2)
@@ -41,7 +41,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
     let requests = requests(&peer, &names);
     let grants = peer
         .backend
-        .acquire_all(&requests)
+        .acquire_all(CallContext::NORMAL, &requests)
         .await
         .unwrap()
         .granted()
@@ -76,7 +76,10 @@ pub async fn taking_several_never_barges(store: &Store) {
     let mut both = requests(&peer, &["{barged}/a", "{barged}/b"]);
     both[0].mode = Mode::Read;
     assert_eq!(
-        peer.backend.acquire_all(&both).await.unwrap(),
+        peer.backend
+            .acquire_all(CallContext::NORMAL, &both)
+            .await
+            .unwrap(),
         MultiAttempt::Busy(0)
     );
     assert_eq!(peer.waiters("{barged}/a").await, [writer.owner.as_str()]);
@@ -90,7 +93,7 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
     if !peer.backend.capabilities().downgrade {
         let refused = peer
             .backend
-            .downgrade(&lease.renewal(LONG))
+            .downgrade(CallContext::NORMAL, &lease.renewal(LONG))
             .await
             .unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
@@ -99,7 +102,11 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
     let mut reader = request("downgraded", &other.owner());
     reader.mode = Mode::Read;
     other.queued(&waiting(reader.clone(), 0, None)).await;
-    let answer = peer.backend.downgrade(&lease.renewal(LONG)).await.unwrap();
+    let answer = peer
+        .backend
+        .downgrade(CallContext::NORMAL, &lease.renewal(LONG))
+        .await
+        .unwrap();
     std::assert_matches!(answer, Renewed::Renewed(_));
     let read = other.granted_within(&waiting(reader, 1, None), SOON).await;
     assert_eq!(read.grant.token, lease.grant.token);
@@ -113,7 +120,7 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
     if peer.backend.capabilities().detach {
         let mut as_writer = reader.renewal(LONG);
         as_writer.mode = Mode::Exclusive;
-        let as_writer = other.backend.detach(&as_writer).await;
+        let as_writer = other.backend.detach(CallContext::NORMAL, &as_writer).await;
         assert_eq!(as_writer.unwrap(), Renewed::NotOurs);
     }
     peer.release("downgraded", &reader.owner).await;
@@ -129,13 +136,19 @@ pub async fn b02_only_a_lease_in_force_becomes_a_reader(store: &Store) {
     let lease = peer.take("over").await;
     peer.release("over", &lease.owner).await;
     assert_eq!(
-        peer.backend.downgrade(&lease.renewal(LONG)).await.unwrap(),
+        peer.backend
+            .downgrade(CallContext::NORMAL, &lease.renewal(LONG))
+            .await
+            .unwrap(),
         Renewed::Missing
     );
     assert!(peer.status("over").await.is_free());
     let theirs = other.take("over").await;
     assert_eq!(
-        peer.backend.downgrade(&lease.renewal(LONG)).await.unwrap(),
+        peer.backend
+            .downgrade(CallContext::NORMAL, &lease.renewal(LONG))
+            .await
+            .unwrap(),
         Renewed::NotOurs
     );
     assert_eq!(peer.holders("over").await, [theirs.owner.as_str()]);
@@ -148,7 +161,7 @@ pub async fn a_note_is_seen_until_the_lease_ends(store: &Store) {
     if !peer.backend.capabilities().notes {
         let refused = peer
             .backend
-            .annotate(&lease.renewal(LONG), Some("x"))
+            .annotate(CallContext::NORMAL, &lease.renewal(LONG), Some("x"))
             .await
             .unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
@@ -157,7 +170,7 @@ pub async fn a_note_is_seen_until_the_lease_ends(store: &Store) {
     for note in ["at work on 7", "ünïcode;\n\"quoted\""] {
         let answer = peer
             .backend
-            .annotate(&lease.renewal(LONG), Some(note))
+            .annotate(CallContext::NORMAL, &lease.renewal(LONG), Some(note))
             .await
             .unwrap();
         std::assert_matches!(answer, Renewed::Renewed(_));
@@ -167,12 +180,16 @@ pub async fn a_note_is_seen_until_the_lease_ends(store: &Store) {
         );
     }
     peer.backend
-        .annotate(&lease.renewal(LONG), None)
+        .annotate(CallContext::NORMAL, &lease.renewal(LONG), None)
         .await
         .unwrap();
     assert_eq!(other.status("noted").await.holders[0].note, None);
     peer.backend
-        .annotate(&lease.renewal(LONG), Some("last words"))
+        .annotate(
+            CallContext::NORMAL,
+            &lease.renewal(LONG),
+            Some("last words"),
+        )
         .await
         .unwrap();
     peer.release("noted", &lease.owner).await;
@@ -180,7 +197,7 @@ pub async fn a_note_is_seen_until_the_lease_ends(store: &Store) {
     assert_eq!(other.status("noted").await.holders[0].note, None);
     let answer = peer
         .backend
-        .annotate(&lease.renewal(LONG), Some("late"))
+        .annotate(CallContext::NORMAL, &lease.renewal(LONG), Some("late"))
         .await
         .unwrap();
     assert_eq!(answer, Renewed::NotOurs);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Mode, Released, Renewed, Request, Ttl},
+    backend::{Attempt, Backend, CallContext, Mode, Released, Renewed, Request, Ttl},
 };
 
 use super::{
@@ -39,7 +39,11 @@ async fn has_permits(peer: &Peer) -> bool {
 
 /// Never: it is refused.
 async fn refused(peer: &Peer, request: &Request) -> bool {
-    let refused = peer.backend.acquire(request).await.unwrap_err();
+    let refused = peer
+        .backend
+        .acquire(CallContext::NORMAL, request)
+        .await
+        .unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
     assert!(peer.status("unsupported").await.is_free());
     false

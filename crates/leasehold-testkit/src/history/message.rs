@@ -134,6 +134,7 @@ impl From<&Result<Attempt, Failure>> for Answer {
             Ok(Attempt::Busy(_)) => Self::Busy,
             Ok(Attempt::Conflict { limit }) => Self::Conflict { limit: *limit },
             Ok(Attempt::Ended | Attempt::Undecided(_)) => Self::Spent,
+            Ok(Attempt::InGrace { .. }) => Self::Deferred,
             Err(failure) => failed(failure),
         }
     }
@@ -153,9 +154,6 @@ impl From<&Result<Renewed, Failure>> for Answer {
 }
 
 fn failed(failure: &Failure) -> Answer {
-    if failure.grace_end().is_some() {
-        return Answer::Deferred;
-    }
     Answer::Failed {
         passing: failure.is_transient(),
     }

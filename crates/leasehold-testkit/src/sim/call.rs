@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::backend::{
-    Attempt, Backend, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Request,
-    memory::Memory,
+    Attempt, Backend, CallContext, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
+    Request, memory::Memory,
 };
 
 /// A request that can be executed any number of times.
@@ -26,42 +26,46 @@ pub(super) struct Annotate(pub(super) Renewal, pub(super) Option<String>);
 
 impl AsyncCall<Result<Attempt, Failure>> for Acquire {
     async fn execute(&self, store: &Memory) -> Result<Attempt, Failure> {
-        store.acquire(&self.0).await
+        store.acquire(CallContext::NORMAL, &self.0).await
     }
 }
 
 impl AsyncCall<Vec<Result<Renewed, Failure>>> for Renew {
     async fn execute(&self, store: &Memory) -> Vec<Result<Renewed, Failure>> {
-        store.renew(&self.0).await.answers
+        store.renew(CallContext::NORMAL, &self.0).await.answers
     }
 }
 
 impl AsyncCall<Result<Released, Failure>> for Release {
     async fn execute(&self, store: &Memory) -> Result<Released, Failure> {
-        store.release(&self.0, &self.1, self.2).await
+        store
+            .release(CallContext::NORMAL, &self.0, &self.1, self.2)
+            .await
     }
 }
 
 impl AsyncCall<Result<Renewed, Failure>> for Detach {
     async fn execute(&self, store: &Memory) -> Result<Renewed, Failure> {
-        store.detach(&self.0).await
+        store.detach(CallContext::NORMAL, &self.0).await
     }
 }
 
 impl AsyncCall<Result<MultiAttempt, Failure>> for AcquireAll {
     async fn execute(&self, store: &Memory) -> Result<MultiAttempt, Failure> {
-        store.acquire_all(&self.0).await
+        store.acquire_all(CallContext::NORMAL, &self.0).await
     }
 }
 
 impl AsyncCall<Result<Renewed, Failure>> for Downgrade {
     async fn execute(&self, store: &Memory) -> Result<Renewed, Failure> {
-        store.downgrade(&self.0).await
+        store.downgrade(CallContext::NORMAL, &self.0).await
     }
 }
 
 impl AsyncCall<Result<Renewed, Failure>> for Annotate {
     async fn execute(&self, store: &Memory) -> Result<Renewed, Failure> {
-        store.annotate(&self.0, self.1.as_deref()).await
+        store
+            .annotate(CallContext::NORMAL, &self.0, self.1.as_deref())
+            .await
     }
 }

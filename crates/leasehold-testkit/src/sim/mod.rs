@@ -28,52 +28,6 @@ use crate::{
     history::{self, Record},
 };
 
-/// What a [`Backend`](leasehold::backend::Backend) between a client and its store hands on as it
-/// is: looking, and what operators do.
-macro_rules! pass_on {
-    ($store:ident) => {
-        async fn inspect(&self, name: &Name) -> Result<leasehold::backend::Status, Failure> {
-            self.$store.inspect(name).await
-        }
-
-        async fn scan(
-            &self,
-            prefix: &str,
-            cursor: Option<&leasehold::backend::Cursor>,
-        ) -> Result<leasehold::backend::ScanStep, Failure> {
-            self.$store.scan(prefix, cursor).await
-        }
-
-        async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.$store.ask_to_release(name, observed).await
-        }
-
-        async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.$store.force_release(name, observed).await
-        }
-
-        fn explain_timeout(&self, name: &Name) -> Option<Failure> {
-            self.$store.explain_timeout(name)
-        }
-
-        fn known_blocker(
-            &self,
-            request: &leasehold::backend::Request,
-            since: leasehold_core::Instant,
-        ) -> Option<leasehold::backend::Holder> {
-            self.$store.known_blocker(request, since)
-        }
-
-        async fn ping(&self) -> Result<(), Failure> {
-            self.$store.ping().await
-        }
-
-        async fn diagnose(&self) -> Result<Vec<leasehold::backend::Finding>, Failure> {
-            self.$store.diagnose().await
-        }
-    };
-}
-
 pub mod cancel;
 pub mod dice;
 pub mod noted;

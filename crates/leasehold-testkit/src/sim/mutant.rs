@@ -5,14 +5,15 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use leasehold::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        FencingToken, Grant, HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
+        self, Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, EVENT_BUFFER,
+        Event, Events, Failure, FencingToken, Grant, Name, Owner, Released, Renewal, Renewed,
         Replies, Request, Ttl,
     },
     clock::Clock,
@@ -57,8 +58,7 @@ pub(super) struct Mutated<B> {
 }
 
 impl<B: Backend> Mutated<B> {
-    pub(super) fn new(wire: Noted<B>, mutant: Option<Mutant>) -> Self {
-        let clock = wire.clock().expect("a simulated clock");
+    pub(super) fn new(wire: Noted<B>, mutant: Option<Mutant>, clock: Clock) -> Self {
         Self {
             wire,
             mutant,
@@ -78,137 +78,120 @@ impl<B: Backend> Mutated<B> {
     }
 }
 
-#[deny(clippy::missing_trait_methods)] // a new method must reach the wire
 impl<B: Backend> Backend for Mutated<B> {
-    fn capabilities(&self) -> Capabilities {
-        self.wire.capabilities()
+    backend::forward!(to self.wire, except attach, acquire, renew, release, detach);
+
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let mut attachment = self.wire.attach(client);
+        if self.is(Mutant::PushesAreFresh) {
+            let (sender, freshened) = mpsc::channel(EVENT_BUFFER);
+            let events = mem::replace(&mut attachment.events, freshened.into());
+            tokio::spawn(freshen(events, Arc::clone(&self.last), sender));
+        }
+        attachment
     }
 
-    fn session_timeout(&self) -> Option<Duration> {
-        self.wire.session_timeout()
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
-        let events = self.wire.attach(client);
-        if !self.is(Mutant::PushesAreFresh) {
-            return events;
-        }
-        let (sender, freshened) = mpsc::channel(EVENT_BUFFER);
-        tokio::spawn(freshen(events, Arc::clone(&self.last), sender));
-        freshened
-    }
-
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let sent = self.clock.now();
-        if let Some(wait) = &request.wait {
-            let mut last = self.last.lock().unwrap();
-            last.insert(request.owner.clone(), wait.seq);
-        }
-        if let Some(mut wait) = request.wait.filter(|wait| wait.seq > 0)
-            && self.is(Mutant::LosesItsPlace)
-        {
-            // Nobody is to notice.
-            let left = self.wire.way.release(&request.name, &request.owner, None);
-            let _ = left.await;
-            let mut anew = request.clone();
-            wait.ticket = None;
-            anew.wait = Some(wait);
-            return self.wire.acquire(&anew).await;
-        }
-        let mut answer = self.wire.acquire(request).await?;
-        if let Attempt::Granted(grant) = &mut answer {
-            let Request {
-                name, owner, mode, ..
-            } = request.clone();
-            let renewal = Renewal::new(name, owner.clone(), mode, grant.token, grant.ttl);
-            self.held.lock().unwrap().insert(owner, renewal);
-            if self.is(Mutant::DeadlineFromReply) {
-                *grant = Grant::new(grant.token, self.counted_from_now(sent, grant.ttl));
-            } else if self.is(Mutant::TokensOfItsOwn) {
-                let made_up = FencingToken::new(sent.as_millis() % 1000 + 1).unwrap();
-                *grant = Grant::new(made_up, grant.ttl).with_first(grant.first);
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            let sent = self.clock.now();
+            if let Some(wait) = &request.wait {
+                let mut last = self.last.lock().unwrap();
+                last.insert(request.owner.clone(), wait.seq);
             }
-        }
-        Ok(answer)
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        if self.is(Mutant::NeverRenews) {
-            return vec![Err(Failure::unavailable("never renewed")); renewals.len()].into();
-        }
-        let sent = self.clock.now();
-        let replies = self.wire.renew(renewals).await;
-        let owned = renewals.iter().map(|it| (it.owner.clone(), it.clone()));
-        self.held.lock().unwrap().extend(owned);
-        let ttls = Vec::from_iter(renewals.iter().map(|it| it.ttl));
-        replies.map(move |at, answer| match answer {
-            Ok(Renewed::Renewed(ttl)) if self.is(Mutant::DeadlineFromReply) => {
-                Ok(Renewed::Renewed(self.counted_from_now(sent, ttl)))
+            if let Some(mut wait) = request.wait.filter(|wait| wait.seq > 0)
+                && self.is(Mutant::LosesItsPlace)
+            {
+                // Nobody is to notice.
+                let left = self
+                    .wire
+                    .way
+                    .release(cx, &request.name, &request.owner, None);
+                let _ = left.await;
+                let mut anew = request.clone();
+                wait.ticket = None;
+                anew.wait = Some(wait);
+                return self.wire.acquire(cx, &anew).await;
             }
-            Ok(_) if self.is(Mutant::IgnoresLoss) => Ok(Renewed::Renewed(ttls[at])),
-            answer => answer,
+            let mut answer = self.wire.acquire(cx, request).await?;
+            if let Attempt::Granted(grant) = &mut answer {
+                let Request {
+                    name, owner, mode, ..
+                } = request.clone();
+                let renewal = Renewal::new(name, owner.clone(), mode, grant.token, grant.ttl);
+                self.held.lock().unwrap().insert(owner, renewal);
+                if self.is(Mutant::DeadlineFromReply) {
+                    *grant = Grant::new(grant.token, self.counted_from_now(sent, grant.ttl));
+                } else if self.is(Mutant::TokensOfItsOwn) {
+                    let made_up = FencingToken::new(sent.as_millis() % 1000 + 1).unwrap();
+                    *grant = Grant::new(made_up, grant.ttl).with_first(grant.first);
+                }
+            }
+            Ok(answer)
         })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let held = self.held.lock().unwrap().remove(owner);
-        if held.is_none() && self.is(Mutant::ForgetsToWithdraw) {
-            return Ok(Released::NotOurs);
-        }
-        let answer = self.wire.release(name, owner, min_hold).await;
-        if let Some(renewal) = held.filter(|_| self.is(Mutant::RenewsAfterRelease)) {
-            self.wire.renew(&[renewal]).await;
-        }
-        answer
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            if self.is(Mutant::NeverRenews) {
+                return vec![Err(Failure::unavailable("never renewed")); renewals.len()].into();
+            }
+            let sent = self.clock.now();
+            let replies = self.wire.renew(cx, renewals).await;
+            let owned = renewals.iter().map(|it| (it.owner.clone(), it.clone()));
+            self.held.lock().unwrap().extend(owned);
+            let ttls = Vec::from_iter(renewals.iter().map(|it| it.ttl));
+            replies.map(move |at, answer| match answer {
+                Ok(Renewed::Renewed(ttl)) if self.is(Mutant::DeadlineFromReply) => {
+                    Ok(Renewed::Renewed(self.counted_from_now(sent, ttl)))
+                }
+                Ok(_) if self.is(Mutant::IgnoresLoss) => Ok(Renewed::Renewed(ttls[at])),
+                answer => answer,
+            })
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let answer = self.wire.detach(renewal).await?;
-        let is_ignored = self.is(Mutant::IgnoresLoss);
-        Ok(if is_ignored {
-            Renewed::Renewed(renewal.ttl)
-        } else {
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
+        min_hold: Option<Duration>,
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            let held = self.held.lock().unwrap().remove(owner);
+            if held.is_none() && self.is(Mutant::ForgetsToWithdraw) {
+                return Ok(Released::NotOurs);
+            }
+            let answer = self.wire.release(cx, name, owner, min_hold).await;
+            if let Some(renewal) = held.filter(|_| self.is(Mutant::RenewsAfterRelease)) {
+                self.wire.renew(cx, &[renewal]).await;
+            }
             answer
         })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        self.wire.acquire_all(requests).await
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.wire.downgrade(renewal).await
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        self.wire.annotate(renewal, note).await
-    }
-
-    pass_on!(wire);
-
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
-        self.wire.expect_hand_off(owner)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        self.wire.activities()
-    }
-
-    fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.wire.runtime()
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        self.wire.clock()
-    }
-
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        self.wire.session()
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let answer = self.wire.detach(cx, renewal).await?;
+            let is_ignored = self.is(Mutant::IgnoresLoss);
+            Ok(if is_ignored {
+                Renewed::Renewed(renewal.ttl)
+            } else {
+                answer
+            })
+        })
     }
 }
 

@@ -1,13 +1,10 @@
 //! Writing down what a client asks of its store, and what it hears.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
-use leasehold::{
-    backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request,
-    },
-    clock::Clock,
+use leasehold::backend::{
+    self, Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, EVENT_BUFFER, Event,
+    Events, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request,
 };
 use tokio::sync::mpsc;
 
@@ -104,95 +101,106 @@ async fn listen(mut events: Events, out: mpsc::Sender<Event>, history: History) 
     }
 }
 
-#[deny(clippy::missing_trait_methods)] // a new method must reach the store
 impl<B: Backend> Backend for Noted<B> {
-    fn capabilities(&self) -> Capabilities {
-        self.way.capabilities()
-    }
+    backend::forward!(to self.way, except attach, acquire, renew, release, detach, acquire_all, downgrade, annotate);
 
-    fn session_timeout(&self) -> Option<Duration> {
-        self.way.session_timeout()
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
-        let events = self.way.attach(client);
-        if !self.listens {
-            return events;
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let mut attachment = self.way.attach(client);
+        if self.listens {
+            let (out, heard) = mpsc::channel(EVENT_BUFFER);
+            let events = mem::replace(&mut attachment.events, heard.into());
+            tokio::spawn(listen(events, out, self.history.clone()));
         }
-        let (out, heard) = mpsc::channel(EVENT_BUFFER);
-        tokio::spawn(listen(events, out, self.history.clone()));
-        heard
+        attachment
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.sends(&request.owner, request.into());
-        let answer = self.way.acquire(request).await;
-        self.hears(&request.owner, (&answer).into());
-        answer
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        for renewal in renewals {
-            self.sends(&renewal.owner, renewal.into());
-        }
-        let owners = Vec::from_iter(renewals.iter().map(|it| it.owner.clone()));
-        self.way.renew(renewals).await.map(move |at, answer| {
-            self.hears(&owners[at], (&answer).into());
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            self.sends(&request.owner, request.into());
+            let answer = self.way.acquire(cx, request).await;
+            self.hears(&request.owner, (&answer).into());
             answer
         })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            for renewal in renewals {
+                self.sends(&renewal.owner, renewal.into());
+            }
+            let owners = Vec::from_iter(renewals.iter().map(|it| it.owner.clone()));
+            self.way.renew(cx, renewals).await.map(move |at, answer| {
+                self.hears(&owners[at], (&answer).into());
+                answer
+            })
+        })
+    }
+
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.sends(owner, Message::Release);
-        self.way.release(name, owner, min_hold).await
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            self.sends(owner, Message::Release);
+            self.way.release(cx, name, owner, min_hold).await
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.sends(&renewal.owner, renewal.into());
-        self.way.detach(renewal).await
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.sends(&renewal.owner, renewal.into());
+            self.way.detach(cx, renewal).await
+        })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        for request in requests {
-            self.sends(&request.owner, request.into());
-        }
-        self.way.acquire_all(requests).await
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move {
+            for request in requests {
+                self.sends(&request.owner, request.into());
+            }
+            self.way.acquire_all(cx, requests).await
+        })
     }
 
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.sends(&renewal.owner, renewal.into());
-        self.way.downgrade(renewal).await
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.sends(&renewal.owner, renewal.into());
+            self.way.downgrade(cx, renewal).await
+        })
     }
 
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        self.sends(&renewal.owner, renewal.into());
-        self.way.annotate(renewal, note).await
-    }
-
-    pass_on!(way);
-
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
-        self.way.expect_hand_off(owner)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        self.way.activities()
-    }
-
-    fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.way.runtime()
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        self.way.clock()
-    }
-
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        self.way.session()
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.sends(&renewal.owner, renewal.into());
+            self.way.annotate(cx, renewal, note).await
+        })
     }
 }

@@ -58,7 +58,11 @@ async fn perform<S: Stage>(stage: S, setting: Setting, mutant: Option<Mutant>) -
             .random(Random::seeded(plan.seed ^ (index as u64) << 32))
             .call_timeout(plan.call_timeout)
             .wait(Duration::MAX)
-            .build(Mutated::new(way, mutant))
+            .build(Mutated::new(
+                way,
+                mutant,
+                scene.setting.clocks[index].clone(),
+            ))
             .unwrap();
         scene.clients.push(client);
     }

@@ -11,9 +11,9 @@ use std::{
 
 use leasehold::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request,
-        memory::Memory,
+        self, Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, EVENT_BUFFER,
+        Event, Events, Failure, HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
+        Replies, Request, memory::Memory,
     },
     clock::Clock,
 };
@@ -155,88 +155,107 @@ impl Wire {
     }
 }
 
-#[deny(clippy::missing_trait_methods)] // a new method must meet faults too
 impl Backend for Wire {
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
+    backend::forward!(to self.store, except attach, acquire, renew, release, detach, acquire_all, downgrade, annotate, expect_hand_off);
 
-    fn session_timeout(&self) -> Option<Duration> {
-        self.store.session_timeout()
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
+    fn attach(&self, client: ClientHandle) -> Attachment {
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
-        tokio::spawn(relay(self.clone(), self.store.attach(client), sender));
-        events
+        tokio::spawn(relay(
+            self.clone(),
+            self.store.attach(client).events,
+            sender,
+        ));
+        Attachment::new(events).with_clock(self.clock.clone())
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let call = Acquire(request.clone());
-        self.carry(&[&request.owner], call, false).await?
+    fn acquire<'a>(
+        &'a self,
+        _: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            let call = Acquire(request.clone());
+            self.carry(&[&request.owner], call, false).await?
+        })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let owners: Vec<&Owner> = renewals.iter().map(|renewal| &renewal.owner).collect();
-        match self.carry(&owners, Renew(renewals.to_vec()), true).await {
-            Ok(answers) => answers.into(),
-            Err(failure) => vec![Err(failure); renewals.len()].into(),
-        }
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        _: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let owners: Vec<&Owner> = renewals.iter().map(|renewal| &renewal.owner).collect();
+            match self.carry(&owners, Renew(renewals.to_vec()), true).await {
+                Ok(answers) => answers.into(),
+                Err(failure) => vec![Err(failure); renewals.len()].into(),
+            }
+        })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let call = Release(name.clone(), owner.clone(), min_hold);
-        self.carry(&[owner], call, true).await?
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            let call = Release(name.clone(), owner.clone(), min_hold);
+            self.carry(&[owner], call, true).await?
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.carry(&[&renewal.owner], Detach(renewal.clone()), false)
-            .await?
+    fn detach<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.carry(&[&renewal.owner], Detach(renewal.clone()), false)
+                .await?
+        })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        let owners: Vec<&Owner> = requests.iter().map(|request| &request.owner).collect();
-        self.carry(&owners, AcquireAll(requests.to_vec()), false)
-            .await?
+    fn acquire_all<'a>(
+        &'a self,
+        _: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move {
+            let owners: Vec<&Owner> = requests.iter().map(|request| &request.owner).collect();
+            self.carry(&owners, AcquireAll(requests.to_vec()), false)
+                .await?
+        })
     }
 
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let call = Downgrade(renewal.clone());
-        self.carry(&[&renewal.owner], call, false).await?
+    fn downgrade<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let call = Downgrade(renewal.clone());
+            self.carry(&[&renewal.owner], call, false).await?
+        })
     }
 
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        if self.weather.is_full() {
-            return Err(Failure::unavailable("the store is full"));
-        }
-        let call = Annotate(renewal.clone(), note.map(Into::into));
-        self.carry(&[&renewal.owner], call, true).await?
+    fn annotate<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            if self.weather.is_full() {
+                return Err(Failure::unavailable("the store is full"));
+            }
+            let call = Annotate(renewal.clone(), note.map(Into::into));
+            self.carry(&[&renewal.owner], call, true).await?
+        })
     }
-
-    pass_on!(store);
 
     fn expect_hand_off(&self, _: &Owner) -> Option<HandOff> {
-        None
-    }
-
-    fn activities(&self) -> &[Activity] {
-        &[]
-    }
-
-    fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        None
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.clock.clone())
-    }
-
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
         None
     }
 }

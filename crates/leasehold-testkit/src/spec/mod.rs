@@ -32,13 +32,13 @@ use std::{
     ops::Range,
     process::Command,
     sync::{
-        Mutex,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{Client, ClientBuilder, backend::AnyBackend, random::Random};
+use leasehold::{Client, ClientBuilder, backend::Backend, random::Random};
 use tokio::runtime::{Builder, Runtime};
 
 pub use self::model::{Differences, Rule};
@@ -141,9 +141,14 @@ impl<'a> Suite<'a> {
             let setting = Setting::new(&plan(source.seed()));
             setting.weather.clear();
             let stage = stage(&setting);
-            let enter = |client| AnyBackend::new(runtime.block_on(stage.enter(client)));
+            let enter =
+                |client| Arc::new(runtime.block_on(stage.enter(client))) as Arc<dyn Backend>;
             let builder = || Client::builder().call_timeout(setting.plan.call_timeout);
-            let clients = clients(source, (0..=CLIENTS).map(enter).collect(), builder);
+            let clients = clients(
+                Some(source.seed()),
+                (0..=CLIENTS).map(enter).collect(),
+                builder,
+            );
             let faulty = Some(setting.clone());
             self.play(&runtime, Environment::Simulated, clients, faulty, source)
         });
@@ -184,7 +189,8 @@ impl<'a> Suite<'a> {
             true => (Environment::Virtual, Client::builder),
             false => (Environment::Real, patient),
         };
-        let clients = clients(source, backends.collect(), builder);
+        let seed = store.is_virtual.then(|| source.seed());
+        let clients = clients(seed, backends.collect(), builder);
         self.play(runtime, environment, clients, None, source)
     }
 
@@ -260,14 +266,14 @@ impl Outcome {
 
 /// The observer, on the first of `backends`, and the clients under test.
 fn clients(
-    source: Source<'_>,
-    backends: Vec<AnyBackend>,
+    seed: Option<u64>,
+    backends: Vec<Arc<dyn Backend>>,
     builder: impl Fn() -> ClientBuilder,
 ) -> (Client, Vec<Box<dyn Subject>>) {
     let mut clients = (0_u64..).zip(backends).map(|(number, backend)| {
         let mut builder = builder();
-        if leasehold::backend::Backend::clock(&backend).is_some() {
-            builder = builder.random(Random::seeded(source.seed() ^ number << 48));
+        if let Some(seed) = seed {
+            builder = builder.random(Random::seeded(seed ^ number << 48));
         }
         builder.build(backend).unwrap()
     });

@@ -19,6 +19,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod address;
+pub(crate) mod clients;
 pub(crate) mod congestion;
 pub(crate) mod dials;
 pub(crate) mod duration;

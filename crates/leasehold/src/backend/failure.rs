@@ -2,8 +2,6 @@
 
 use std::{error::Error as StdError, fmt, sync::Arc, time::Duration};
 
-use leasehold_core::Instant;
-
 use crate::error::ErrorKind;
 
 /// Whether a request that failed can have had an effect.
@@ -50,7 +48,6 @@ struct Inner {
     message: String,
     hint: Option<String>,
     retry_after: Duration,
-    grace_end: Option<Instant>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -65,7 +62,6 @@ impl Failure {
             message: message.into(),
             hint: None,
             retry_after: Duration::ZERO,
-            grace_end: None,
             source: None,
         }))
     }
@@ -95,20 +91,11 @@ impl Failure {
             .with_cause(Cause::Contention)
     }
 
-    /// An acquire was not sent, because the store's grace period lasts until `end`.
-    pub(crate) fn in_grace(end: Instant) -> Self {
+    /// A call cannot wait for the end of the store's grace period.
+    pub(crate) fn in_grace() -> Self {
         let message = "the server has restarted or failed over, and grants no lock while the \
                        holders restore theirs";
-        let mut failure = Self::unavailable(message).with_hint("retry in a few seconds");
-        failure.0.grace_end = Some(end);
-        failure
-    }
-
-    /// When the grace period ends that has kept an acquire from being sent.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn grace_end(&self) -> Option<Instant> {
-        self.0.grace_end
+        Self::unavailable(message).with_hint("retry in a few seconds")
     }
 
     /// This store cannot do that.

@@ -4,9 +4,6 @@
 //! A slow store and a silent connection look the same until a reply arrives. So the first request
 //! stays alive for a late reply, and the backend sends the repeats over another connection.
 //! Acquires, hand-overs and downgrades are never hedged, because their order matters.
-//!
-//! A request's [`Context`] is task-local, because it has to reach connection pools through public
-//! traits and client libraries.
 
 // Each store uses its own subset.
 #![cfg_attr(not(all(feature = "etcd", feature = "mysql-store")), allow(dead_code))]
@@ -23,7 +20,7 @@ use std::{
 use leasehold_core::Instant;
 use tokio::sync::Mutex;
 
-use super::{Failure, Reply, Sent};
+use super::{BoxFuture, CallContext, Failure, Sent};
 use crate::clock::Clock;
 
 /// How long a store that is usually fast may take before a call is repeated. It ends no request.
@@ -34,103 +31,6 @@ pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
 
 /// How soon a store removes what a failed request may have left behind.
 pub(crate) const CLEANUP: Duration = Duration::from_millis(500);
-
-tokio::task_local! {
-    static CONTEXT: Context;
-}
-
-/// What a request is sent for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Context {
-    /// How long a reply stays useful, whatever the configured timeouts are, such as a renewal's TTL.
-    pub(crate) lifetime: Option<Duration>,
-    /// The shortest TTL that it renews, which limits the delay of etcd's probes.
-    pub(crate) shortest_ttl: Option<Duration>,
-    /// It repeats an unanswered request, so the usual connections may be dead.
-    pub(crate) is_repeat: bool,
-    /// It is not urgent despite its lifetime, because no lease depends on it.
-    pub(crate) is_background: bool,
-    /// It acquires for callers that have neither the lock nor a place to lose, and so can be put off.
-    #[cfg_attr(not(feature = "kubernetes"), allow(dead_code))]
-    pub(crate) is_new_acquire: bool,
-    /// When a release stops waiting for a reconnect. If it were cancelled, it would count as sent.
-    #[cfg_attr(not(feature = "redis"), allow(dead_code))]
-    pub(crate) send_by: Option<Instant>,
-    /// It only checks the connection, so nobody reads its result.
-    #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
-    pub(crate) is_connection_check: bool,
-}
-
-/// Which share of a pool's requests in flight a request belongs to. None must wait for those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Priority {
-    First,
-    Repeat,
-    /// It repeats a renewal.
-    UrgentRepeat,
-}
-
-impl Context {
-    pub(crate) fn current() -> Self {
-        CONTEXT.try_with(|it| *it).unwrap_or_default()
-    }
-
-    /// The current one, for a request whose reply is useful for `lifetime`.
-    pub(crate) fn lasting(lifetime: Duration) -> Self {
-        let lifetime = Some(lifetime);
-        Self {
-            lifetime,
-            ..Self::current()
-        }
-    }
-
-    /// The current one, for the renewal of leases with these `ttls`.
-    pub(crate) fn renewing(ttls: impl Iterator<Item = Duration> + Clone) -> Self {
-        Self {
-            shortest_ttl: ttls.clone().min(),
-            ..Self::lasting(ttls.max().unwrap_or_default())
-        }
-    }
-
-    /// For the requests of a client that is connecting. They include the handshakes, so they may
-    /// outlast the call timeout. They end before `connect_timeout`, because their errors say more.
-    pub(crate) fn connecting(connect_timeout: Duration) -> Self {
-        Self::lasting(connect_timeout / 10 * 9)
-    }
-
-    /// Applies to the requests that `work` sends.
-    pub(crate) fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        CONTEXT.scope(self, work)
-    }
-
-    /// Whether it repeats a renewal whose repeats are too far apart to notice an outage's end.
-    pub(crate) fn is_rare_repeat(self) -> bool {
-        let ttl = self.lifetime.unwrap_or_default();
-        self.is_repeat && renewal_spacing(ttl) > DELAY * 2
-    }
-
-    /// Whether it has a deadline of its own, as a renewal has.
-    pub(crate) fn is_urgent(self) -> bool {
-        !self.is_background && self.lifetime.is_some_and(|it| !it.is_zero())
-    }
-
-    pub(crate) fn is_urgent_repeat(self) -> bool {
-        self.is_repeat && self.is_urgent()
-    }
-
-    pub(crate) fn priority(self) -> Priority {
-        match (self.is_repeat, self.is_urgent()) {
-            (false, _) => Priority::First,
-            (true, false) => Priority::Repeat,
-            (true, true) => Priority::UrgentRepeat,
-        }
-    }
-
-    /// The timeout of a step for which the user has `configured` one.
-    pub(crate) fn timeout(self, configured: Duration) -> Duration {
-        configured.max(self.lifetime.unwrap_or_default())
-    }
-}
 
 /// The shorter of the last two response times, so that one slow reply does not count.
 #[derive(Debug, Default)]
@@ -183,12 +83,18 @@ pub(crate) fn renewal_spacing(ttl: Duration) -> Duration {
     ttl / 20
 }
 
+/// Whether the call repeats a renewal whose repeats are too far apart to notice an outage's end.
+pub(crate) fn is_rare_repeat(cx: &CallContext) -> bool {
+    cx.is_repeat() && renewal_spacing(cx.lifetime().unwrap_or_default()) > DELAY * 2
+}
+
 /// The copies of one request, which is repeated while its reply is overdue.
 pub(crate) struct Hedged<'a, T, D, S> {
+    cx: &'a CallContext,
     delay: D,
     send: S,
     /// The oldest call, one that is replaced ever more rarely, and the newest.
-    calls: [Option<Reply<'a, Result<T, Failure>>>; 3],
+    calls: [Option<BoxFuture<'a, Result<T, Failure>>>; 3],
     count: u32,
     last_sent: Instant,
     was_sent: bool,
@@ -197,13 +103,15 @@ pub(crate) struct Hedged<'a, T, D, S> {
 impl<'a, T: 'a, D, S> Hedged<'a, T, D, S>
 where
     D: Fn(u32) -> Duration + Send + Sync,
-    S: FnMut() -> Reply<'a, Result<T, Failure>> + Send,
+    S: FnMut(CallContext) -> BoxFuture<'a, Result<T, Failure>> + Send,
 {
-    /// `send` makes each call, and `delay` says how long to wait after so many. It is asked again
-    /// before each repeat, because other replies may have shown meanwhile that the store is slow.
-    pub(crate) fn new(now: Instant, delay: D, mut send: S) -> Self {
+    /// `send` makes each call, with `cx` or with that of a repeat. `delay` says how long to wait after so
+    /// many. It is asked again before each repeat, because other replies may have shown meanwhile that
+    /// the store is slow.
+    pub(crate) fn new(cx: &'a CallContext, now: Instant, delay: D, mut send: S) -> Self {
         Self {
-            calls: [Some(send()), None, None],
+            calls: [Some(send(cx.clone())), None, None],
+            cx,
             delay,
             send,
             count: 1,
@@ -254,29 +162,30 @@ where
     }
 
     fn repeat(&mut self, now: Instant) {
-        (self.last_sent, self.count) = (now, self.count + 1);
+        self.last_sent = now;
+        self.count += 1;
         let free = self.calls.iter().position(Option::is_none);
         self.was_sent |= free.is_none();
         let replaced = if self.count.is_power_of_two() { 1 } else { 2 };
         self.calls[free.unwrap_or(replaced)..].rotate_left(1);
-        let mut context = Context::current();
-        context.is_repeat = true;
-        self.calls[2] = Some(Box::pin(context.scope((self.send)())));
+        self.calls[2] = Some((self.send)(self.cx.repeated()));
     }
 }
 
 /// The result of a [`Hedged`] request without a time limit.
 pub(crate) async fn hedged<'a, T: 'a>(
+    cx: &'a CallContext,
     clock: &Clock,
     delay: impl Fn(u32) -> Duration + Send + Sync,
-    send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
+    send: impl FnMut(CallContext) -> BoxFuture<'a, Result<T, Failure>> + Send,
 ) -> Result<T, Failure> {
-    let mut copies = Hedged::new(clock.now(), delay, send);
+    let mut copies = Hedged::new(cx, clock.now(), delay, send);
     let reply = copies.until(clock, Instant::MAX).await;
     reply.unwrap_or_else(|| Err(Failure::no_answer("the request was never answered")))
 }
 
-/// [`hedged`] for a read or a login, which also ends when its first attempt fails.
+/// [`hedged`] for a read or a login, which also ends when its first attempt fails. If the requests
+/// take a context, the `backup` needs a [repeated](CallContext::repeated) one.
 pub(crate) async fn backed_up<T, E, F>(
     clock: &Clock,
     latency: Duration,
@@ -289,14 +198,20 @@ where
     F: Future<Output = Result<T, E>> + Send,
 {
     let mut first = Some(first);
-    let send = || -> Reply<'_, Result<Result<T, E>, Failure>> {
+    let send = |_| -> BoxFuture<'_, Result<Result<T, E>, Failure>> {
         if let Some(first) = first.take() {
             return Box::pin(async { Ok(first.await) });
         }
         let backup = backup();
         Box::pin(async { backup.await.map(Ok).map_err(Into::into) })
     };
-    hedged(clock, |count| delay(count, latency), send).await?
+    hedged(
+        CallContext::NORMAL,
+        clock,
+        |count| delay(count, latency),
+        send,
+    )
+    .await?
 }
 
 /// The result of a rare repeat's `first` read, or of a brief `probe` that passes it. A store's probes

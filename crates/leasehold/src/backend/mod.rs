@@ -7,38 +7,34 @@
 //! What a backend must do is written at each method as a list under *Behaviour*, and
 //! `leasehold-testkit` has the list as tests: a backend of your own passes the same suite.
 
-use std::{
-    fmt,
-    future::{Future, ready},
-    time::Duration,
-};
+use std::{fmt, future::ready, pin::Pin, time::Duration};
 
-use leasehold_core::Instant;
 pub use leasehold_core::{
-    Attempt, Busy, ClientId, FencingToken, Grant, Holder, HolderKind, Mode, Name, NodeView, Owner,
-    Queued, Released, Renewal, Renewed, Request, Status, Ttl, Wait, Waiting,
+    Attempt, Busy, ClientId, FencingToken, Grant, Holder, HolderKind, Instant, Mode, Name,
+    NodeView, Owner, Queued, Reclaim, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
+    Waiting,
 };
-use tokio::{runtime::Handle, sync::mpsc};
 
 pub use self::{
+    attachment::Attachment,
     capabilities::Capabilities,
     common::{address::without_password, duration::parse_duration},
-    erased::AnyBackend,
+    context::{CallContext, Priority},
+    events::{EVENT_BUFFER, Event, Events},
     failure::{Failure, Sent},
+    forward::forward,
+    handle::{ClientHandle, Demand},
     health::Finding,
     listing::{Cursor, ScanStep},
     multi_attempt::MultiAttempt,
     replies::Replies,
 };
 pub(crate) use self::{
-    common::address::with_password,
-    erased::{ErasedBackend, Reply},
-    token_base::TokenBase,
+    attachment::Session, common::address::with_password, handle::Owners, token_base::TokenBase,
 };
 #[doc(hidden)]
 pub use self::{
     common::{
-        activity::Activity,
         address::store_of,
         files::read_secret,
         prefix::{PREFIX_IS_EMPTY, check_prefix_variable},
@@ -46,19 +42,23 @@ pub use self::{
     failure::Cause,
     hand_off::HandOff,
 };
-use crate::clock::Clock;
+pub use crate::connect::connect;
 
+mod attachment;
 #[cfg(feature = "bucket")]
 pub mod bucket;
 mod capabilities;
 pub(crate) mod common;
-mod erased;
+mod context;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+mod events;
 mod failure;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
+mod forward;
 mod hand_off;
+mod handle;
 pub mod health;
 pub(crate) mod hedge;
 #[cfg(feature = "kubernetes")]
@@ -89,7 +89,13 @@ mod token_base;
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper;
 
+/// What the methods of a [`Backend`] return. Make one with `Box::pin(async move { … })`.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// A store that carries locks.
+///
+/// This trait is all that a client knows of its store. The two meet in [`attach`](Self::attach), and
+/// each call brings its [`CallContext`]. To wrap a store, as for metrics, use [`forward!`].
 ///
 /// # Cancellation
 ///
@@ -107,13 +113,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this store can do, as data: tests, documents and errors read it.
     fn capabilities(&self) -> Capabilities;
 
-    /// Where events for the owners of `client` will arrive. Called once per client, before any
-    /// other method is called for it.
+    /// Introduces a client, and returns what it needs from the store. It is called once for each client,
+    /// within a tokio runtime, before any other method is called for that client.
     ///
-    /// Behaviour:
-    /// - events are hints: they may be late, repeated or lost, and the driver re-checks anyway
-    /// - it never blocks, and a receiver that is not read never blocks the store
-    fn attach(&self, client: &ClientId) -> Events;
+    /// Behaviour: it never blocks.
+    fn attach(&self, client: ClientHandle) -> Attachment;
 
     /// Takes the lock for `request.owner`, or says who has it.
     ///
@@ -127,7 +131,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// - with `request.wait` the owner is in the queue afterwards unless granted; its ticket is
     ///   kept over repeated calls, its patience counted anew
     /// - without `request.wait` the queue is not changed for the caller
-    fn acquire(&self, request: &Request) -> impl Future<Output = Result<Attempt, Failure>> + Send;
+    /// - a store that may have lost locks answers [`Attempt::InGrace`] while their holders
+    ///   [reclaim](ClientHandle::reclaim) them, and then dates the loss in [`Grant::lost_before`]
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>>;
 
     /// Lengthens leases; one answer for each, in their order.
     ///
@@ -138,7 +148,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ///   leases to processes, and its events reach the clients of this process
     /// - a batch costs far fewer requests than it has items
     /// - a slow name may be answered late, so that it does not hold back the others
-    fn renew(&self, renewals: &[Renewal]) -> impl Future<Output = Replies<'_>> + Send;
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>>;
 
     /// Gives up whatever `owner` has of `name`: the lock, a place in the queue, or both.
     ///
@@ -147,32 +161,37 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// - the first waiters that fit are granted in the same step, and told by an event
     /// - with `min_hold`, the name stays taken until that long after the grant
     /// - may be repeated any number of times
-    fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> impl Future<Output = Result<Released, Failure>> + Send;
+    ) -> BoxFuture<'a, Result<Released, Failure>>;
 
     /// Binds a lease to nothing but its TTL, which is set anew, so that it survives this process.
     ///
     /// Behaviour: as a renewal of one; afterwards the end of this process or session changes
     /// nothing. An exclusive lease that has been downgraded since is not ours.
-    fn detach(&self, renewal: &Renewal) -> impl Future<Output = Result<Renewed, Failure>> + Send;
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>>;
 
     /// Takes all of these locks or none, without waiting.
     ///
     /// Requires [`Capabilities::multi_lock`]. Behaviour:
     /// - one atomic step in the store; `Unsupported` for more than that can take
     /// - each as by [`acquire`](Self::acquire) without waiting: it never goes past a live waiter
-    fn acquire_all(
-        &self,
-        requests: &[Request],
-    ) -> impl Future<Output = Result<MultiAttempt, Failure>> + Send {
-        let _ = requests;
-        ready(Err(Failure::unsupported(
-            "this store cannot take several locks in one step",
-        )))
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        let _ = (cx, requests);
+        let message = "this store cannot take several locks in one step";
+        Box::pin(ready(Err(Failure::unsupported(message))))
     }
 
     /// Turns an exclusive lease into a reader's under the same fencing token, and sets its TTL
@@ -180,35 +199,39 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ///
     /// Requires [`Capabilities::downgrade`]. Behaviour: as a renewal of one; the readers that wait
     /// in front are let in.
-    fn downgrade(
-        &self,
-        renewal: &Renewal,
-    ) -> impl Future<Output = Result<Renewed, Failure>> + Send {
-        let _ = renewal;
-        ready(Err(Failure::lacks_capability(
-            "this store cannot downgrade a write lock to a read lock",
-        )))
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        let _ = (cx, renewal);
+        let message = "this store cannot downgrade a write lock to a read lock";
+        Box::pin(ready(Err(Failure::lacks_capability(message))))
     }
 
     /// Publishes `note` about a holder for those who inspect the name, or takes it back.
     ///
     /// Requires [`Capabilities::notes`]. Behaviour: as a renewal of one; the note ends with the
     /// lease, at the latest one TTL after it was last published.
-    fn annotate(
-        &self,
-        renewal: &Renewal,
-        note: Option<&str>,
-    ) -> impl Future<Output = Result<Renewed, Failure>> + Send {
-        let _ = (renewal, note);
-        ready(Err(Failure::lacks_capability(
-            "this store keeps no notes about holders",
-        )))
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        let _ = (cx, renewal, note);
+        let message = "this store keeps no notes about holders";
+        Box::pin(ready(Err(Failure::lacks_capability(message))))
     }
 
     /// Who holds `name` and who waits for it.
     ///
     /// Behaviour: changes nothing in the store.
-    fn inspect(&self, name: &Name) -> impl Future<Output = Result<Status, Failure>> + Send;
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>>;
 
     /// One step of a pass over the names that begin with `prefix` and are held or waited for.
     ///
@@ -218,21 +241,24 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ///   more than once
     /// - a step does a bounded amount of work, and may be repeated with the same `cursor`
     /// - changes nothing in the store
-    fn scan(
-        &self,
-        prefix: &str,
-        cursor: Option<&Cursor>,
-    ) -> impl Future<Output = Result<ScanStep, Failure>> + Send;
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>>;
 
     /// Tells the holder whose owner value is `observed` that it is to release, by the event of a
     /// forced release, and leaves its lease as it is. `false` if nobody was told: it does not hold,
     /// does not listen, or the store cannot tell.
-    fn ask_to_release(
-        &self,
-        _name: &Name,
-        _observed: &str,
-    ) -> impl Future<Output = Result<bool, Failure>> + Send {
-        async { Ok(false) }
+    fn ask_to_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        let _ = (cx, name, observed);
+        Box::pin(ready(Ok(false)))
     }
 
     /// Ends the lease whose owner value is `observed`, an operator's last resort. `true` if it was
@@ -242,38 +268,27 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// - only if the observed value still holds, compared in the store in the same step
     /// - never removes what is not a lock
     /// - the victim is told by an event, the first waiters that fit are granted
-    fn force_release(
-        &self,
-        name: &Name,
-        observed: &str,
-    ) -> impl Future<Output = Result<bool, Failure>> + Send;
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>>;
 
     /// Checks that the store responds.
-    fn ping(&self) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>>;
 
     /// What can cost a lock, by what the store says of itself and of its servers.
     ///
     /// Behaviour: changes nothing in the store; what it does not tell is found to be
     /// [`Unknown`](health::Verdict::Unknown).
-    fn diagnose(&self) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
-        ready(Ok(Vec::new()))
-    }
-
-    /// The clock the driver is to use with this store; `None` for the system's. A store with a
-    /// virtual clock gives it here, so that holder and store agree on what time it is.
-    fn clock(&self) -> Option<Clock> {
-        None
-    }
-
-    /// How long the store keeps this client's leases after it last heard from it, where their TTLs
-    /// do not determine that.
-    fn session_timeout(&self) -> Option<Duration> {
-        None
+    fn diagnose<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+        let _ = cx;
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     /// Why an acquire of `name` has no result yet, if the store is responding. The driver reports
     /// this instead of a timeout.
-    #[doc(hidden)]
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         let _ = name;
         None
@@ -281,7 +296,6 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// A holder that keeps `request` out, by a read that was sent at or after `since`. The driver
     /// asks this when a waiter's first attempt has no result by the end of its wait.
-    #[doc(hidden)]
     fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
         let _ = (request, since);
         None
@@ -295,67 +309,4 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         let _ = owner;
         None
     }
-
-    /// Where this crate's stores learn whether their clients are idle: one, or one for each node.
-    #[doc(hidden)]
-    fn activities(&self) -> &[Activity] {
-        &[]
-    }
-
-    /// The runtime for the tasks of a new client of this crate's stores; `None` for the caller's.
-    #[doc(hidden)]
-    fn runtime(&self) -> Option<Handle> {
-        self.activities().first()?.runtime().cloned()
-    }
-
-    /// A descriptor that keeps this client's leases alive while any process has it open, where the
-    /// store binds leases to processes. For supervisors that outlive the holder.
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
-    }
-}
-
-/// Where a backend's events for one client arrive.
-pub type Events = mpsc::Receiver<Event>;
-
-/// How many events are buffered for a client that does not read them; more are dropped.
-pub const EVENT_BUFFER: usize = 4096;
-
-/// Something that happened in the store without being asked for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Event {
-    /// A waiter was granted the lock by another's release.
-    Granted {
-        /// The lock.
-        name: Name,
-        /// The waiter.
-        owner: Owner,
-        /// Its fencing token.
-        token: FencingToken,
-        /// The number of its last attempt that the store had processed: the lease counts from when
-        /// that one was sent.
-        seq: u32,
-    },
-    /// A waiter should ask again at once.
-    Again {
-        /// The waiter.
-        owner: Owner,
-    },
-    /// A holder was force-released.
-    Revoked {
-        /// The former holder.
-        owner: Owner,
-    },
-    /// The connection was lost and is back: everything held and waited for is to be checked.
-    Reconnected,
-    /// The same for one node of a quorum, which cannot have lost what a majority has confirmed.
-    #[doc(hidden)]
-    NodeReconnected,
-    /// The session that this client's leases hung on is over.
-    SessionLost,
-    /// The store has emptied a database, perhaps another one. Held leases are to be checked.
-    #[doc(hidden)]
-    Flushed,
 }

@@ -1,23 +1,21 @@
-//! One of several independent servers that carry a lock together.
+//! The interface between [Redlock](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/)
+//! and one of its independent servers.
 //!
-//! A [`Node`] restores its connection by itself. Each connection is a [`Session`]: a server that
-//! restarts ends it, so what was learned about the server holds for as long as the session does.
+//! A [`Node`] reconnects by itself, and each connection is a [`Session`]. A restart of the server
+//! ends the session, so whatever a session has learned about the server stays true while it lasts.
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Busy, FencingToken, Name, Owner, Released, Renewal, Renewed, Request, Status,
 };
 use tokio::sync::mpsc;
 
-use super::{Cursor, Failure, Finding};
+use super::{BoxFuture, Cursor, Failure, Finding, common::activity::Activity};
 
-/// What a method of this interface gives.
-pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// A server that may have a vote.
+/// One server of a quorum.
 pub trait Node: fmt::Debug + Send + Sync + 'static {
-    /// Where it is, without credentials.
+    /// Its address, without credentials.
     fn address(&self) -> String;
 
     /// How long a call other than a renewal may take.
@@ -25,98 +23,100 @@ pub trait Node: fmt::Debug + Send + Sync + 'static {
         super::common::setters::TIMEOUT
     }
 
-    /// Where it learns whether its clients are idle.
-    #[doc(hidden)]
-    fn activity(&self) -> Option<super::Activity> {
-        None
-    }
+    /// Where its connection runs. A wrapper returns that of its node, and any other node the default.
+    fn runtime(&self) -> NodeRuntime;
 
-    /// What it tells without being asked. Called once.
+    /// Its notifications. This is called once.
     fn events(&self) -> mpsc::Receiver<NodeEvent>;
 
-    /// The session there is; while there is none, this waits for one more attempt to have one and
-    /// then says why it failed.
-    fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>>;
+    /// The current session. If there is none, this waits for the next attempt to connect, and returns
+    /// its result.
+    fn session(&self) -> BoxFuture<'_, Result<Arc<dyn Session>, Failure>>;
 }
 
-/// One connection to a server. Requests of one session are carried out in the order in which they
-/// were sent, and none after the next session has begun.
+/// The runtime and the idle timer of a built-in node. The default stands for the caller's runtime.
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "redlock"), allow(dead_code))]
+pub struct NodeRuntime(pub(super) Option<Activity>);
+
+/// One connection to a server. Its requests are executed in the order in which they were sent, and
+/// never after the next session has begun.
 ///
-/// The server carries a mark beside its locks, which names its process and says since when its data
-/// are complete. [`greet`](Self::greet) reads it, and each request that counts compares it in the
-/// same step. If another mark is there, the data are not what they were: the request fails, and the
-/// session ends.
+/// Beside its locks, the server stores a restart [`Mark`]: the id of its process, and the time since
+/// which it has lost no data. [`handshake`](Self::handshake) reads the mark, and each request that
+/// counts towards a majority checks it atomically. A different mark means that the server may have
+/// lost data, so the request fails and the session ends.
 pub trait Session: fmt::Debug + Send + Sync + 'static {
     /// The id of the server's process.
     fn run(&self) -> &str;
 
-    /// Whether other servers follow this one, and could take its place.
+    /// Whether the server has replicas, which could be promoted.
     fn has_replicas(&self) -> bool;
 
-    /// Ends when the session does.
-    fn ended(&self) -> Reply<'_, ()>;
+    /// Completes when the session ends.
+    fn ended(&self) -> BoxFuture<'_, ()>;
 
-    /// Reads the mark, and writes one as `how` says.
-    fn greet<'a>(&'a self, how: Greeting<'a>) -> Reply<'a, Result<Mark, Failure>>;
+    /// Reads the restart mark. `how` says whether to write one if there is none.
+    fn handshake<'a>(&'a self, how: HandshakeRequest<'a>) -> BoxFuture<'a, Result<Mark, Failure>>;
 
     /// Subscribes to the releases of the request's lock, and to the turns of its client. `false` if
     /// no turns will be reported, so that the waiter has to race for each release.
-    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>>;
+    fn listen<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<bool, Failure>>;
 
-    /// Gives the lock to an owner that has not asked here before, or says who has it.
+    /// Grants the lock to an owner that has not asked here before, or returns its holder.
     /// A request that waits also takes part in the advisory queue, as `how` says.
     fn vote<'a>(
         &'a self,
         request: &'a Request,
         how: Queueing,
-    ) -> Reply<'a, Result<(Vote, QueueState), Failure>>;
+    ) -> BoxFuture<'a, Result<(Vote, QueueState), Failure>>;
 
-    /// Raises the counter to the renewal's fencing token; `false` if its owner does not hold.
-    fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>>;
+    /// Raises the server's token counter to the renewal's fencing token; `false` if its owner does not hold.
+    fn raise<'a>(&'a self, renewal: &'a Renewal) -> BoxFuture<'a, Result<bool, Failure>>;
 
-    /// Lengthens leases; one answer for each. `replant` gives those again that are missing, which
-    /// is right only while a majority has them.
+    /// Renews leases, with one result for each. `restore` recreates missing leases, which is safe only
+    /// while a majority has them.
     fn extend<'a>(
         &'a self,
-        claims: &'a [Renewal],
-        replant: bool,
-    ) -> Reply<'a, Vec<Result<Renewed, Failure>>>;
+        renewals: &'a [Renewal],
+        restore: bool,
+    ) -> BoxFuture<'a, Vec<Result<Renewed, Failure>>>;
 
-    /// Takes the lock from its owner, whatever the mark is.
+    /// Releases the lock, whatever the mark is.
     fn release<'a>(
         &'a self,
         name: &'a Name,
         owner: &'a Owner,
         notify: Notify,
-    ) -> Reply<'a, Result<Released, Failure>>;
+    ) -> BoxFuture<'a, Result<Released, Failure>>;
 
-    /// Removes a place of the owner's client, and passes its turn on. It releases no lock.
-    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()>;
+    /// Removes the waiter with `ticket` from the queue, and passes its turn on. It releases no lock.
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> BoxFuture<'a, ()>;
 
     /// Who holds `name` here.
-    fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>>;
+    fn inspect<'a>(&'a self, name: &'a Name) -> BoxFuture<'a, Result<Status, Failure>>;
 
     /// The next names that begin with `prefix`, in any order. They may repeat.
     fn scan<'a>(
         &'a self,
         prefix: &'a str,
         cursor: Option<&'a Cursor>,
-    ) -> Reply<'a, Result<Names, Failure>>;
+    ) -> BoxFuture<'a, Result<Names, Failure>>;
 
     /// Those of `names` that are held here.
-    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>>;
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> BoxFuture<'a, Result<Vec<Status>, Failure>>;
 
-    /// What the server says of itself that can cost a lock.
-    fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
+    /// The server's settings that can cause a lock to be lost.
+    fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Failure>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Ends the lease whose owner value is `observed`, and tells those that listen.
+    /// Ends the lease whose owner value is `observed`, and notifies the subscribers.
     fn force_release<'a>(
         &'a self,
         name: &'a Name,
         observed: &'a str,
-    ) -> Reply<'a, Result<bool, Failure>>;
+    ) -> BoxFuture<'a, Result<bool, Failure>>;
 }
 
 /// Some names, and where their scan continues unless it has ended.
@@ -128,7 +128,7 @@ pub type Names = (Vec<Name>, Option<Cursor>);
 pub enum Notify {
     /// None.
     Nobody,
-    /// All that listen.
+    /// All subscribers.
     All,
     /// The first in the advisory queue, for which the lock is briefly reserved. A node without a
     /// queue wakes all.
@@ -172,30 +172,31 @@ pub struct QueueState {
     pub(crate) turn_left: Duration,
 }
 
-/// What a client says when it meets a server.
+/// The arguments of [`Session::handshake`].
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs)] // a node that ignored a part would be wrong
-pub struct Greeting<'a> {
+pub struct HandshakeRequest<'a> {
     /// What to do when there is no mark of this process.
     pub unmarked: Unmarked,
-    /// Among which nodes this client votes, and with which `max_ttl`: for other clients to compare.
-    pub terms: &'a str,
+    /// The client's list of nodes and its `max_ttl`. The server stores them, so that clients can
+    /// detect that their configurations differ.
+    pub config: &'a str,
 }
 
 /// What to do where a server has no mark of its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums)] // a node that ignored one would be wrong
 pub enum Unmarked {
-    /// Only look.
+    /// Write none.
     Look,
-    /// Its data count as complete from now on.
+    /// Write one that counts its data as complete from now on.
     FromNow,
-    /// It has just been started for the first time: its data have always been complete, whoever
-    /// has looked since.
+    /// Write one that counts its data as always complete, because the server is new. This replaces a
+    /// mark that another client has written meanwhile.
     Always,
 }
 
-/// What a server says of its data.
+/// A server's restart mark, and what else a handshake returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs)] // whoever asks a node fills in every field
 pub struct Mark {
@@ -203,27 +204,27 @@ pub struct Mark {
     pub now: u64,
     /// For how long its data have been complete, by its clock; `None` without a mark.
     pub complete_for: Option<Duration>,
-    /// Whether it has ever given a lock.
+    /// Whether it has ever granted a lock.
     pub is_used: bool,
-    /// The terms of the client that was here last, if they were others.
-    pub other_terms: Option<String>,
+    /// The [`HandshakeRequest::config`] of the previous client, if it differs.
+    pub other_config: Option<String>,
 }
 
 /// A node's vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums)] // an attempt that ignored one would be wrong
 pub enum Vote {
-    /// The lock is given, under this fencing token of the node's own.
+    /// The lock is granted, with a fencing token from this node's counter.
     Granted(FencingToken),
-    /// Another has it.
+    /// Another owner holds it.
     Busy(Busy),
 }
 
-/// What a node tells without being asked: hints, which may be late, repeated or lost.
+/// A notification from a node. It is only a hint, and may be late, repeated or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeEvent {
-    /// This owner gave the name up here.
+    /// This owner has released the lock on this node.
     Free(Name, Owner),
     /// The owner was force-released here.
     Revoked(Owner),

@@ -22,7 +22,10 @@ pub use self::{
     wire::EntryValue,
 };
 use self::{registry::Registry, waiters::Waiters};
-use super::{ClientId, Cursor, Event, Events, Failure, common::listeners::Listeners};
+use super::{
+    Attachment, BoxFuture, CallContext, ClientHandle, Cursor, Event, Failure,
+    common::{activity::Activity, listeners::Listeners},
+};
 use crate::clock::Clock;
 
 mod acquire;
@@ -69,6 +72,7 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// `waiting` after its last keepalive, where the store can do that.
     fn session(
         &self,
+        cx: &CallContext,
         ttl: Ttl,
         waiting: Option<Ttl>,
     ) -> impl Future<Output = Result<Self::Session, Failure>> + Send;
@@ -77,11 +81,12 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// requests, and fail once `abandoned` has completed.
     fn session_for_acquire(
         &self,
+        cx: &CallContext,
         ttl: Ttl,
         waiting: Option<Ttl>,
         _abandoned: impl Future<Output = ()> + Send,
     ) -> impl Future<Output = Result<Self::Session, Failure>> + Send {
-        self.session(ttl, waiting)
+        self.session(cx, ttl, waiting)
     }
 
     /// An unused session for `ttl` that lasts for at least `span`, if that takes no request.
@@ -92,6 +97,7 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// Which of these last for their whole TTL from `since` on. Sends a keepalive if necessary.
     fn keep(
         &self,
+        cx: &CallContext,
         sessions: &[Self::Session],
         since: Instant,
     ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
@@ -100,26 +106,36 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// renewal, such as that of `doctor`, shows whether keepalives work.
     fn renew(
         &self,
+        cx: &CallContext,
         sessions: &[Self::Session],
         since: Instant,
     ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send {
-        self.keep(sessions, since)
+        self.keep(cx, sessions, since)
     }
 
     /// Gives back a session without a known entry. The store ensures that an unanswered request
     /// leaves no entry on it.
-    fn retire(&self, session: Self::Session) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn retire(
+        &self,
+        cx: &CallContext,
+        session: Self::Session,
+    ) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// The queues of these names, not older than this call. Where that is dear, waiters and some of
     /// many holders may be unread, unless the queues are wanted `in_full`.
     fn read(
         &self,
+        cx: &CallContext,
         names: &[Name],
         in_full: bool,
     ) -> impl Future<Output = Result<Vec<Queue>, Failure>> + Send;
 
     /// Reads an entry that [`read`](Self::read) has left unread; `None` if it is gone.
-    fn load(&self, entry: &Entry) -> impl Future<Output = Result<Option<Entry>, Failure>> + Send {
+    fn load(
+        &self,
+        _: &CallContext,
+        entry: &Entry,
+    ) -> impl Future<Output = Result<Option<Entry>, Failure>> + Send {
         async { Ok(Some(entry.clone())) }
     }
 
@@ -128,6 +144,7 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// Where an owner's last attempt had no answer, its entry may be there: then that is the one.
     fn enter(
         &self,
+        cx: &CallContext,
         new: &[New<Self::Session>],
         on: On<'_>,
     ) -> impl Future<Output = Result<Entered, Failure>> + Send;
@@ -137,6 +154,7 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// failed, perhaps because an earlier try of this very write succeeded.
     fn write(
         &self,
+        cx: &CallContext,
         entry: &Entry,
         value: &EntryValue,
         session: Option<&Self::Session>,
@@ -148,12 +166,13 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// Where entries cannot move, it only reads.
     fn move_if_first(
         &self,
+        cx: &CallContext,
         name: &Name,
         entry: &Entry,
         _form: &EntryValue,
         _session: &Self::Session,
     ) -> impl Future<Output = Result<(Queue, bool), Failure>> + Send {
-        async { Ok((self.find(name, entry).await?, false)) }
+        async { Ok((self.find(cx, name, entry).await?, false)) }
     }
 
     /// Removes an entry, but no later one with its key. With `if_unchanged` it also compares the
@@ -161,18 +180,27 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// it read the queue.
     fn remove(
         &self,
+        cx: &CallContext,
         entry: &Entry,
         if_unchanged: bool,
         wants_head: bool,
     ) -> impl Future<Output = Result<Removed, Failure>> + Send;
 
     /// Which of these are there as they were.
-    fn check(&self, entries: &[Entry]) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
+    fn check(
+        &self,
+        cx: &CallContext,
+        entries: &[Entry],
+    ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
 
     /// The queue of the waiter `own`, at least as recent as what this client has written or been
     /// told.
-    fn find(&self, name: &Name, own: &Entry)
-    -> impl Future<Output = Result<Queue, Failure>> + Send;
+    fn find(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        own: &Entry,
+    ) -> impl Future<Output = Result<Queue, Failure>> + Send;
 
     /// Returns when what is waited for may have changed; a hint, which may come too often.
     fn watch(&self, name: &Name, blocker: &Blocker) -> impl Future<Output = ()> + Send;
@@ -186,6 +214,7 @@ pub trait QueueStore: fmt::Debug + Send + Sync + Sized + 'static {
     /// `prefix`, in full, and where the scan continues.
     fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> impl Future<Output = Result<(Vec<Queue>, Option<Cursor>), Failure>> + Send;
@@ -257,6 +286,7 @@ pub struct OrderedQueue<S: QueueStore> {
     pub store: S,
     pub(crate) listeners: Arc<Listeners>,
     pub clock: Clock,
+    activity: Activity,
     cleanups: cleanups::CleanupBudget,
     registry: Registry<S>,
     waiters: Waiters,
@@ -267,9 +297,10 @@ pub struct OrderedQueue<S: QueueStore> {
 }
 
 impl<S: QueueStore> OrderedQueue<S> {
-    pub fn new(store: S, clock: Clock) -> Arc<Self> {
+    pub(super) fn new(store: S, clock: Clock, activity: Activity) -> Arc<Self> {
         Arc::new(Self {
             store,
+            activity,
             listeners: Arc::default(),
             clock,
             cleanups: cleanups::CleanupBudget::default(),
@@ -280,20 +311,27 @@ impl<S: QueueStore> OrderedQueue<S> {
         })
     }
 
-    pub fn attach(&self, client: &ClientId) -> Events {
-        self.listeners.attach(client)
+    pub fn attach(&self, client: ClientHandle) -> Attachment {
+        let events = self.listeners.attach(client.id());
+        self.activity
+            .attach(client, events)
+            .with_clock(self.clock.clone())
     }
 
-    /// Warns of names that repeat the prefix. `activities` are those of the store.
-    pub fn check_names(&self, activities: &[super::Activity], requests: &[super::Request]) {
-        let Some(activity) = activities.first() else {
-            return;
-        };
-        for name in requests.iter().map(|it| &it.name) {
-            activity
-                .acknowledged()
-                .check_name(self.store.prefix_for(name), name.as_str());
-        }
+    /// Boxes a call of the store, as [`Backend`](super::Backend) returns it.
+    pub fn track<'a, F: Future + Send + 'a>(
+        &'a self,
+        call: impl FnOnce() -> F + Send + 'a,
+    ) -> BoxFuture<'a, F::Output> {
+        self.activity.track(call)
+    }
+
+    /// Warns of a name that repeats the prefix.
+    fn check_name(&self, name: &Name) {
+        let prefix = self.store.prefix_for(name);
+        self.activity
+            .acknowledged()
+            .check_name(prefix, name.as_str());
     }
 
     pub fn notify(&self, event: Event) {
@@ -301,17 +339,25 @@ impl<S: QueueStore> OrderedQueue<S> {
     }
 
     /// The queue of one name.
-    async fn queue(&self, name: &Name) -> Result<Queue, Failure> {
-        let queues = self.store.read(std::slice::from_ref(name), false).await?;
+    async fn queue(&self, cx: &CallContext, name: &Name) -> Result<Queue, Failure> {
+        let queues = self
+            .store
+            .read(cx, std::slice::from_ref(name), false)
+            .await?;
         Ok(queues.into_iter().next().unwrap_or_default())
     }
 
     /// The same, in which the entry of `owner` is read.
-    async fn queue_of(&self, name: &Name, owner: &Owner) -> Result<Queue, Failure> {
-        let mut queue = self.queue(name).await?;
+    async fn queue_of(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        owner: &Owner,
+    ) -> Result<Queue, Failure> {
+        let mut queue = self.queue(cx, name).await?;
         let is_needed = |it: &Entry| it.who == Who::Unread && it.is_of(owner);
         if let Some(at) = queue.entries.iter().rposition(is_needed) {
-            match self.store.load(&queue.entries[at]).await? {
+            match self.store.load(cx, &queue.entries[at]).await? {
                 Some(entry) => queue.entries[at] = entry,
                 None => drop(queue.entries.remove(at)),
             }
@@ -320,19 +366,29 @@ impl<S: QueueStore> OrderedQueue<S> {
     }
 
     /// The current state of `entry`; `None` if its key is gone or was created anew.
-    async fn reread(&self, name: &Name, entry: &Entry) -> Result<Option<Entry>, Failure> {
-        let mut queue = self.queue(name).await?;
+    async fn reread(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        entry: &Entry,
+    ) -> Result<Option<Entry>, Failure> {
+        let mut queue = self.queue(cx, name).await?;
         match queue.place(entry).map(|at| queue.entries.swap_remove(at)) {
-            Some(current) if current.who == Who::Unread => self.store.load(&current).await,
+            Some(current) if current.who == Who::Unread => self.store.load(cx, &current).await,
             current => Ok(current),
         }
     }
 
     /// Whether the store keeps this one for its whole TTL from `since` on.
-    async fn keeps(&self, session: &S::Session, since: Instant) -> Result<bool, Failure> {
+    async fn keeps(
+        &self,
+        cx: &CallContext,
+        session: &S::Session,
+        since: Instant,
+    ) -> Result<bool, Failure> {
         let kept = self
             .store
-            .keep(std::slice::from_ref(session), since)
+            .keep(cx, std::slice::from_ref(session), since)
             .await?;
         Ok(kept == [true])
     }

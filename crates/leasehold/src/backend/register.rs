@@ -22,8 +22,10 @@ pub(crate) mod http;
 mod interface;
 mod listener;
 mod listing;
+mod operations;
 mod overflow;
-pub(crate) mod permit;
+pub(super) mod permit;
+mod properties;
 mod queue;
 mod renew;
 pub(crate) mod rollback;
@@ -40,11 +42,12 @@ pub(crate) use hand_off::NEXT_UP;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) use interface::SWEEP_STEP;
 pub use interface::{
-    Change, Claim, Claimed, Found, Pace, Register, ScannedKeys, SweepRange, TOKENS_A_WRITE, Written,
+    Change, Claim, Claimed, Found, Register, ScannedKeys, SweepRange, TOKENS_A_WRITE, Written,
 };
 #[doc(hidden)]
 pub use interface::{Swap, Swapped};
 pub use listener::Listener;
+pub use properties::{Pace, Properties};
 pub use store::{RegisterStore, Settings};
 #[cfg(any(
     feature = "etcd",

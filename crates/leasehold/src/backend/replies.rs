@@ -5,7 +5,7 @@
 
 use std::{fmt, future::poll_fn, sync::Arc, task::Poll};
 
-use super::{Failure, Renewed, Reply};
+use super::{BoxFuture, Failure, Renewed};
 
 type Answer = Result<Renewed, Failure>;
 
@@ -22,7 +22,7 @@ pub struct Replies<'a> {
     /// One for each renewal, and a failure for a late one.
     pub answers: Answers,
     /// Positions in the batch, and their answers. Dropping one gives up its request.
-    pub(crate) late: Vec<(Vec<usize>, Reply<'a, Answers>)>,
+    pub(crate) late: Vec<(Vec<usize>, BoxFuture<'a, Answers>)>,
 }
 
 impl<'a> Replies<'a> {
@@ -35,7 +35,7 @@ impl<'a> Replies<'a> {
         let answers = answers.map(|(at, it)| change(at, it)).collect();
         let late = self.late.into_iter().map(|(positions, reply)| {
             let (change, own) = (Arc::clone(&change), positions.clone());
-            let reply: Reply<'a, Answers> = Box::pin(async move {
+            let reply: BoxFuture<'a, Answers> = Box::pin(async move {
                 let answers = own.into_iter().zip(reply.await);
                 answers.map(|(at, it)| change(at, it)).collect()
             });

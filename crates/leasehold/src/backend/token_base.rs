@@ -3,24 +3,19 @@
 //! All that is above sees only raised ones, in guards, leases and listings; all that is below sees
 //! only its own.
 
-use std::{sync::Arc, time::Duration};
-
-use leasehold_core::Instant;
-use tokio::{runtime::Handle, sync::mpsc};
+use std::sync::Arc;
 
 use super::{
-    Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, ErasedBackend, Event,
-    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, MultiAttempt, Name, Owner,
-    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, Cursor, Event, Failure,
+    FencingToken, Grant, HandOff, Holder, Instant, MultiAttempt, Name, Owner, Renewal, Renewed,
+    Replies, Request, ScanStep, Status,
 };
-use crate::{clock::Clock, task::spawn_on};
 
 /// The store below, and by how much.
 #[derive(Debug)]
 pub(crate) struct TokenBase {
-    below: Arc<dyn ErasedBackend>,
+    below: Arc<dyn Backend>,
     base: u64,
-    runtime: Handle,
 }
 
 impl TokenBase {
@@ -29,12 +24,8 @@ impl TokenBase {
     pub(crate) const MAX: u64 = 1 << 52;
 
     /// `below`, raised by `base`.
-    pub(crate) const fn new(below: Arc<dyn ErasedBackend>, base: u64, runtime: Handle) -> Self {
-        Self {
-            below,
-            base,
-            runtime,
-        }
+    pub(crate) const fn new(below: Arc<dyn Backend>, base: u64) -> Self {
+        Self { below, base }
     }
 
     fn grant(&self, mut grant: Grant) -> Grant {
@@ -71,115 +62,111 @@ fn raised(token: FencingToken, base: u64) -> FencingToken {
 
 #[deny(clippy::missing_trait_methods)] // a new method must reach the store
 impl Backend for TokenBase {
-    fn capabilities(&self) -> Capabilities {
-        self.below.capabilities()
-    }
+    super::forward!(to self.below, except attach, acquire, renew, detach, acquire_all, downgrade,
+        annotate, inspect, scan, known_blocker, expect_hand_off);
 
-    fn attach(&self, client: &ClientId) -> Events {
-        let mut below = self.below.attach(client);
-        let (above, events) = mpsc::channel(EVENT_BUFFER);
+    fn attach(&self, mut client: ClientHandle) -> Attachment {
         let base = self.base;
-        spawn_on(&self.runtime, async move {
-            while let Some(mut event) = below.recv().await {
-                if let Event::Granted { token, .. } = &mut event {
-                    *token = raised(*token, base);
-                }
-                if above.send(event).await.is_err() {
-                    return;
-                }
+        client.token_base += base;
+        let mut attachment = self.below.attach(client);
+        attachment.events = attachment.events.map(move |mut event| {
+            if let Event::Granted { token, .. } = &mut event {
+                *token = raised(*token, base);
             }
+            event
         });
-        events
+        attachment
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        Ok(match self.below.acquire(request).await? {
-            Attempt::Granted(grant) => Attempt::Granted(self.grant(grant)),
-            Attempt::Busy(mut held) => {
-                held.holder
-                    .iter_mut()
-                    .for_each(|holder| self.holder(holder));
-                Attempt::Busy(held)
-            }
-            other => other,
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            Ok(match self.below.acquire(cx, request).await? {
+                Attempt::Granted(grant) => Attempt::Granted(self.grant(grant)),
+                Attempt::Busy(mut held) => {
+                    held.holder
+                        .iter_mut()
+                        .for_each(|holder| self.holder(holder));
+                    Attempt::Busy(held)
+                }
+                other => other,
+            })
         })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let lowered: Vec<Renewal> = renewals.iter().map(|one| self.lowered(one)).collect();
-        self.below.renew(&lowered).await
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.below.release(name, owner, min_hold).await
-    }
-
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.below.detach(&self.lowered(renewal)).await
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        Ok(match self.below.acquire_all(requests).await? {
-            MultiAttempt::Granted(grants) => {
-                MultiAttempt::Granted(grants.into_iter().map(|it| self.grant(it)).collect())
-            }
-            busy @ MultiAttempt::Busy(_) => busy,
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let lowered: Vec<Renewal> = renewals.iter().map(|one| self.lowered(one)).collect();
+            self.below.renew(cx, &lowered).await
         })
     }
 
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.below.downgrade(&self.lowered(renewal)).await
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move { self.below.detach(cx, &self.lowered(renewal)).await })
     }
 
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        self.below.annotate(&self.lowered(renewal), note).await
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move {
+            Ok(match self.below.acquire_all(cx, requests).await? {
+                MultiAttempt::Granted(grants) => {
+                    MultiAttempt::Granted(grants.into_iter().map(|it| self.grant(it)).collect())
+                }
+                other => other,
+            })
+        })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        Ok(self.status(self.below.inspect(name).await?))
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move { self.below.downgrade(cx, &self.lowered(renewal)).await })
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        let mut step = self.below.scan(prefix, cursor).await?;
-        step.entries = step.entries.into_iter().map(|it| self.status(it)).collect();
-        Ok(step)
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move { self.below.annotate(cx, &self.lowered(renewal), note).await })
     }
 
-    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.below.ask_to_release(name, observed).await
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move { Ok(self.status(self.below.inspect(cx, name).await?)) })
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.below.force_release(name, observed).await
-    }
-
-    async fn ping(&self) -> Result<(), Failure> {
-        self.below.ping().await
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        self.below.diagnose().await
-    }
-
-    fn runtime(&self) -> Option<Handle> {
-        self.below.runtime()
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        self.below.clock()
-    }
-
-    fn session_timeout(&self) -> Option<Duration> {
-        self.below.session_timeout()
-    }
-
-    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
-        self.below.explain_timeout(name)
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        Box::pin(async move {
+            let mut step = self.below.scan(cx, prefix, cursor).await?;
+            step.entries = step.entries.into_iter().map(|it| self.status(it)).collect();
+            Ok(step)
+        })
     }
 
     fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
@@ -192,15 +179,6 @@ impl Backend for TokenBase {
         let mut hand_off = self.below.expect_hand_off(owner)?;
         hand_off.token_base += self.base;
         Some(hand_off)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        self.below.activities()
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        self.below.session()
     }
 }
 

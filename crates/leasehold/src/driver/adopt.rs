@@ -17,7 +17,7 @@ use super::{
     telemetry::Telemetry,
 };
 use crate::{
-    backend::Failure,
+    backend::{CallContext, Failure},
     error::{ErrorKind, Result},
     lease::Lease,
 };
@@ -138,7 +138,7 @@ fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<A
 async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Result<Ttl> {
     let (shared, renewal) = (&driver.shared, lease.renewal());
     let until = now.after(shared.settings.call_timeout);
-    let send = || shared.backend.detach(&renewal);
+    let send = || shared.backend.detach(CallContext::NORMAL, &renewal);
     let answer = shared.timeout(until, what, shared.retried(send));
     let answer = answer.await.map_err(|it| shared.error(it))?;
     shared.latencies.heard(shared.clock.now());

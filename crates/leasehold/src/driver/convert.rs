@@ -7,6 +7,7 @@ use leasehold_core::{
 
 use super::{Driver, adopt, caller::Caller, release};
 use crate::{
+    backend::CallContext,
     error::{ErrorKind, Result},
     lease::Lease,
 };
@@ -74,8 +75,14 @@ async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
     // A renewal that was decided on before goes first.
     shared.renewing.idle().await;
     let (request, what) = match conversion {
-        Conversion::HandOver => (shared.backend.detach(&renewal), "the hand-over"),
-        Conversion::Downgrade => (shared.backend.downgrade(&renewal), "the downgrade"),
+        Conversion::HandOver => (
+            shared.backend.detach(CallContext::NORMAL, &renewal),
+            "the hand-over",
+        ),
+        Conversion::Downgrade => (
+            shared.backend.downgrade(CallContext::NORMAL, &renewal),
+            "the downgrade",
+        ),
     };
     let answer = match checked {
         Ok(()) => shared.timeout(until, what, request).await,

@@ -8,18 +8,12 @@ use std::{
 use leasehold_core::{FencingToken, Name, Owner, Reclaim, lifecycle::Phase};
 
 use super::{shared::Shared, state::LockState};
-use crate::backend::common::activity::{Demand, Owners};
+use crate::backend::{Demand, Owners};
 
 impl Shared {
-    pub(super) fn report_demand(self: &Arc<Self>) {
-        for activity in self.backend.activities() {
-            activity.report_from(&self.client, Arc::<Self>::downgrade(self));
-        }
-    }
-
     /// Notes a call by the application. It gets a login attempt even if logins are backing off.
     pub(crate) fn count_call(&self) {
-        (self.backend.activities().iter()).for_each(|it| it.count_call());
+        self.client.count_call();
     }
 
     /// Gets a waiter that is about to give up one more login. Those that were denied in the same
@@ -58,9 +52,7 @@ impl Owners for Shared {
 
     fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {
         let state = self.registry.get(owner)?;
-        let mut lease = (state.lock().lifecycle).reclaim(self.clock.now(), is_release)?;
-        let stored = lease.token.get().checked_sub(self.settings.token_base)?;
-        lease.token = FencingToken::new(stored).ok()?;
+        let lease = (state.lock().lifecycle).reclaim(self.clock.now(), is_release)?;
         Some((state.name.clone(), lease))
     }
 }

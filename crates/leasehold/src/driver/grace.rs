@@ -6,7 +6,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use leasehold_core::{Instant, register::GracePeriod};
 
 use super::shared::Shared;
-use crate::backend::Failure;
 
 /// How much longer a call may take because of grace periods.
 const ALLOWANCE: Duration = GracePeriod::LENGTH;
@@ -51,17 +50,18 @@ impl Shared {
         end.min(self.clock.now()) - began.max(end.before(ALLOWANCE))
     }
 
-    /// Makes an `attempt` that has no wait of its own, and makes it again after a grace period that
-    /// is its `failure`.
+    /// Makes an `attempt` that has no wait of its own, and makes it again after a grace period whose
+    /// end its answer names.
     pub(crate) async fn across_grace<T: Send, F: Future<Output = T> + Send>(
         &self,
         attempt: impl Fn() -> F + Send,
-        failure: impl Fn(&T) -> Option<&Failure> + Send,
+        grace_end: impl Fn(&T) -> Option<Instant> + Send,
     ) -> T {
         let mut wait = GraceWait::default();
         loop {
-            let (answer, now) = (attempt().await, self.clock.now());
-            let end = failure(&answer).and_then(Failure::grace_end);
+            let answer = attempt().await;
+            let now = self.clock.now();
+            let end = grace_end(&answer);
             let Some(end) = end.filter(|end| wait.extend(now, *end, now).is_some()) else {
                 return answer;
             };

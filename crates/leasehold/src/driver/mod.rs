@@ -24,7 +24,7 @@ use self::{
     shutdown::{exit, orphan},
 };
 use crate::{
-    backend::ErasedBackend,
+    backend::{Attachment, Backend, ClientHandle},
     error::{Error, ErrorKind, Result},
     runtime::OwnThread,
     task::spawn_on,
@@ -39,6 +39,7 @@ pub(crate) mod convert;
 mod demand;
 mod grace;
 mod host;
+mod in_runtime;
 mod latency;
 pub(crate) mod observer;
 mod progress;
@@ -79,9 +80,11 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Starts the tasks on `host`.
+    /// Starts the tasks on `host`, for a `client` that `backend` has given this `attachment`.
     pub(crate) fn start(
-        backend: Arc<dyn ErasedBackend>,
+        backend: Arc<dyn Backend>,
+        client: ClientHandle,
+        attachment: Attachment,
         settings: Settings,
         host: Host,
     ) -> Arc<Self> {
@@ -90,9 +93,10 @@ impl Driver {
             exit::install_hook();
         }
         let (reaper, jobs) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared::new(backend, settings, reaper.downgrade()));
-        let events = shared.backend.attach(&shared.client);
-        shared.report_demand();
+        let (shared, events) =
+            Shared::new(backend, client, attachment, settings, reaper.downgrade());
+        let shared = Arc::new(shared);
+        shared.client.report_from(Arc::<Shared>::downgrade(&shared));
         let stop = CancellationToken::new();
         let ending = || Ending(Arc::clone(&shared), stop.clone());
         spawn_on(runtime, reaper::run(jobs, Arc::clone(&shared.retry_budget)));

@@ -9,12 +9,13 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{ClientId, Instant, Label, Name, Owner, Renewal, Renewed, validity::Drift};
+use leasehold_core::{Instant, Label, Name, Owner, Renewal, Renewed, validity::Drift};
 use tokio::sync::{Notify, mpsc::WeakUnboundedSender};
 
 use super::{
     acquire::keys::Keys,
     admission::Admission,
+    in_runtime::InRuntime,
     latency::Latencies,
     progress::Progress,
     registry::Registry,
@@ -26,8 +27,10 @@ use super::{
 };
 use crate::{
     backend::{
-        ErasedBackend, Failure, Reply, Status,
-        hedge::{self, Context, Latency},
+        Attachment, Backend, BoxFuture, CallContext, ClientHandle, Events, Failure, Priority,
+        Session, Status,
+        common::warnings::Acknowledged,
+        hedge::{self, Latency},
     },
     clock::Clock,
     error::Error,
@@ -41,8 +44,6 @@ pub(crate) struct Settings {
     pub(crate) drift: Drift,
     /// Where the store is, for errors; none where its own words say that.
     pub(crate) store: Option<Arc<str>>,
-    /// What is added to the store's fencing tokens.
-    pub(crate) token_base: u64,
     /// The process that owners name, for people.
     pub(crate) named_process: u32,
     pub(crate) random: Random,
@@ -60,11 +61,15 @@ pub(crate) struct Settings {
 /// What the tasks need too.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) backend: Arc<dyn ErasedBackend>,
+    pub(crate) backend: Box<dyn Backend>,
+    pub(crate) session: Session,
+    /// The findings that the store's URL acknowledges.
+    pub(crate) acknowledged: Acknowledged,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
     pub(crate) settings: Settings,
-    pub(crate) client: ClientId,
+    /// How the store sees this client.
+    pub(crate) client: ClientHandle,
     pub(super) registry: Registry,
     pub(super) queued: QueuedReleases,
     pub(super) overdue: OverdueReleases,
@@ -106,24 +111,32 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Also returns the events of the `attachment`, which the pump reads.
     pub(super) fn new(
-        backend: Arc<dyn ErasedBackend>,
+        backend: Arc<dyn Backend>,
+        client: ClientHandle,
+        attachment: Attachment,
         settings: Settings,
         reaper: WeakUnboundedSender<Job>,
-    ) -> Self {
+    ) -> (Self, Events) {
+        let Attachment {
+            events,
+            clock,
+            session,
+            acknowledged,
+            ..
+        } = attachment;
         let random = settings.random.clone();
-        let client = ClientId::new(random.bits());
-        let (clock, latencies) = (
-            backend.clock().unwrap_or_else(Clock::system),
-            Latencies::default(),
-        );
+        let latencies = Latencies::default();
         latencies.heard(clock.now());
-        Self {
+        let shared = Self {
             admission: Admission::new(clock.clone()),
             retry_budget: Arc::new(RetryBudget::new(clock.clone())),
             clock,
             keys: backend.capabilities().reuses_keys.then(Keys::default),
-            backend,
+            backend: Box::new(InRuntime(backend)),
+            session,
+            acknowledged,
             random,
             settings,
             client,
@@ -149,7 +162,8 @@ impl Shared {
             manual_runs: crate::jobs::ManualRuns::default(),
             closing: AtomicBool::new(false),
             ended: AtomicBool::new(false),
-        }
+        };
+        (shared, events)
     }
 
     /// The failure of a request that was sent and not answered within the call's limit.
@@ -176,9 +190,14 @@ impl Shared {
         &self,
         until: Instant,
         what: &str,
-        send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
+        send: impl FnMut(CallContext) -> BoxFuture<'a, Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
-        let mut copies = hedge::Hedged::new(self.clock.now(), self.repeat_delay(), send);
+        let mut copies = hedge::Hedged::new(
+            CallContext::NORMAL,
+            self.clock.now(),
+            self.repeat_delay(),
+            send,
+        );
         let answer = copies.until(&self.clock, until).await;
         answer.unwrap_or_else(|| Err(self.no_answer(what)))
     }
@@ -192,12 +211,14 @@ impl Shared {
     /// latency, or a client that only reads would send every read to a slow store several times.
     pub(crate) async fn read<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
         &self,
-        send: impl Fn() -> F + Send + Sync,
+        cx: &CallContext,
+        send: impl Fn(CallContext) -> F + Send + Sync,
     ) -> Result<T, Failure> {
-        let read = || async {
+        let send = &send;
+        let read = |cx: CallContext| async move {
             let sent = self.clock.now();
             // With a lifetime, the backend leaves the repeats to this layer.
-            let found = Context::lasting(Duration::ZERO).scope(send()).await?;
+            let found = send(cx.lasting(Duration::ZERO)).await?;
             self.read_latency.record(self.clock.now() - sent);
             self.latencies.heard(self.clock.now());
             Ok(found)
@@ -205,7 +226,15 @@ impl Shared {
         // Only slow reads may put the repeat beyond the timeout. A write can be slow on its own.
         let latest = self.latencies.last().max(self.read_latency.last());
         let latency = (self.read_latency.get()).max(latest.min(self.settings.call_timeout / 4));
-        let attempt = || Box::pin(hedge::backed_up(&self.clock, latency, read(), read));
+        let repeat = || read(cx.repeated());
+        let attempt = || {
+            Box::pin(hedge::backed_up(
+                &self.clock,
+                latency,
+                read(cx.clone()),
+                repeat,
+            ))
+        };
         self.retried(attempt).await
     }
 
@@ -224,7 +253,15 @@ impl Shared {
     }
 
     pub(crate) async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.read(|| self.backend.inspect(name)).await
+        self.inspect_with(CallContext::NORMAL, name).await
+    }
+
+    async fn inspect_with(&self, cx: &CallContext, name: &Name) -> Result<Status, Failure> {
+        self.read(
+            cx,
+            |cx| async move { self.backend.inspect(&cx, name).await },
+        )
+        .await
     }
 
     /// Precedes a request for `name` that must not be repeated, and must be answered by `deadline`.
@@ -246,11 +283,8 @@ impl Shared {
             return Ok(());
         }
         let limit = spare.min(call_timeout);
-        let context = Context {
-            is_connection_check: true,
-            ..Context::current()
-        };
-        let check = Box::pin(context.scope(self.inspect(name)));
+        let cx = &CallContext::NORMAL.with_priority(Priority::ConnectionCheck);
+        let check = Box::pin(self.inspect_with(cx, name));
         match self.clock.within(limit, check).await {
             // An outage must not cost the call timeout twice.
             Some(Err(it)) if it.is_transient() && !self.is_worth_a_retry(&it, now) => Err(it),
@@ -275,13 +309,14 @@ impl Shared {
     }
 
     /// Renews one lease.
-    pub(crate) async fn renew(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let answer = self
-            .backend
-            .renew(slice::from_ref(renewal))
-            .await
-            .answers
-            .pop();
+    pub(crate) async fn renew(
+        &self,
+        cx: CallContext,
+        renewal: &Renewal,
+    ) -> Result<Renewed, Failure> {
+        let cx = &cx.with_priority(Priority::Urgent);
+        let mut replies = self.backend.renew(cx, slice::from_ref(renewal)).await;
+        let answer = replies.answers.pop();
         answer.unwrap_or_else(|| Err(self.no_answer("the renewal")))
     }
 
@@ -295,7 +330,7 @@ impl Shared {
     /// A new owner for one acquisition of `name`.
     pub(crate) fn new_owner(&self, name: &Name, label: &Label) -> Owner {
         let pid = self.settings.named_process;
-        let fresh = Owner::new(self.random.wide(), &self.client, &self.host, pid, label);
+        let fresh = Owner::new(self.random.wide(), self.client.id(), &self.host, pid, label);
         match &self.keys {
             Some(keys) => keys.assign(name, fresh),
             None => fresh,

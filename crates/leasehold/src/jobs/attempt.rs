@@ -228,7 +228,7 @@ impl Call<'_> {
         let Some(holder) = &sighting.holder else {
             return Run::Other;
         };
-        let client = &self.job.terms.client.driver().shared.client;
+        let client = self.job.terms.client.driver().shared.client.id();
         let is_own = holder.owner().is_some_and(|it| it.is_of(client));
         let age = holder.held_for.unwrap_or_default();
         match markers.iter().find(|it| Some(it.token) == holder.token) {

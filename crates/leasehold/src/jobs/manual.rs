@@ -99,7 +99,8 @@ pub(super) fn advise_retry(error: Error) -> Error {
 /// for a scheduled call.
 async fn evict(terms: &Terms, kept: &Holder) -> Result<()> {
     let (client, name) = (&terms.client, terms.name());
-    let (clock, id) = (client.clock(), &client.driver().shared.client);
+    let clock = client.clock();
+    let id = client.driver().shared.client.id();
     let is_own = |owner: &str| Owner::parse(owner).is_ok_and(|it| it.is_of(id));
     let mut pause = Duration::from_millis(5);
     loop {

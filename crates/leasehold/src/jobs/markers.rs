@@ -193,19 +193,20 @@ impl Markers {
 }
 
 impl OwnMarker {
-    /// Writes the marker, and returns those of other runs. Both requests can be in flight together,
-    /// because the job's lock keeps other writers out.
-    pub(crate) async fn write(&self) -> Result<Vec<Marker>> {
+    /// Writes the marker. Returns those of other runs, and the time before which the store may have lost
+    /// some. Both requests can be in flight together, because the job's lock keeps other writers out.
+    pub(crate) async fn write(&self) -> Result<(Vec<Marker>, Option<SystemTime>)> {
         let Self { markers, owner, .. } = self;
         let join = markers.0.join(owner, Some(self.retention));
         let (joined, others) = tokio::join!(biased; join, markers.read());
-        if joined.map_err(|it| markers.error(it))?.is_none() {
+        let Some(grant) = joined.map_err(|it| markers.error(it))? else {
             return Err(markers.error(Failure::unavailable("the run's marker was not stored")));
-        }
+        };
         let mut others = others?;
         others
             .retain(|it| it.token != self.marker.token || it.occurrence != self.marker.occurrence);
-        Ok(others)
+        let lost_before = grant.lost_before.and_then(|it| UNIX_EPOCH.checked_add(it));
+        Ok((others, lost_before))
     }
 
     /// Removes the marker of a run that was never delivered. A release cannot overtake the write.

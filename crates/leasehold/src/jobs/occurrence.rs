@@ -243,12 +243,12 @@ impl<'a> Call<'a> {
         // Whatever deadline another host has, it ends before the next occurrence.
         let until = occurrence.next + occurrence.skew;
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
-        let mut others = own.write().await?;
+        let (mut others, lost_before) = own.write().await?;
         others.retain(|it| !self.abandoned.contains(&it.token));
         // After the read, because a pause before it could outlast the markers.
         let is_too_late = occurrence.is_past_deadline(self.job.terms.client.clock().wall());
         let is_used_up = self.is_used_up(&occurrence, &others);
-        let forgotten = self.may_be_forgotten(&occurrence);
+        let forgotten = lost_before.and_then(|it| self.may_be_forgotten(&occurrence, it));
         if is_too_late || is_used_up || forgotten.is_some() {
             // All are retried in the background.
             let _ = own.cancel().await;
@@ -267,9 +267,7 @@ impl<'a> Call<'a> {
     }
 
     /// The error for an occurrence whose marker the store may have lost in a crash or a failover.
-    fn may_be_forgotten(&self, occurrence: &Occurrence) -> Option<Error> {
-        let activities = self.job.terms.client.driver().shared.backend.activities();
-        let lost_before = activities.iter().filter_map(|it| *it.lost_before()).max()?;
+    fn may_be_forgotten(&self, occurrence: &Occurrence, lost_before: SystemTime) -> Option<Error> {
         (occurrence.at < lost_before && !self.job.retry_failed).then(|| {
             let at = self.cron.local_time(occurrence.at);
             let message = format!(

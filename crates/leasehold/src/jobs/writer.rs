@@ -14,7 +14,7 @@ use leasehold_core::{
 };
 
 use crate::{
-    backend::{Failure, Sent},
+    backend::{CallContext, Failure, Sent},
     driver::Shared,
     error::{ErrorKind, Result},
 };
@@ -48,7 +48,8 @@ impl Writer {
 
     /// A new owner that carries `label`, with the host and the process of `original`.
     pub(super) fn owner_like(&self, original: &Owner, label: &Label) -> Owner {
-        let (random, client) = (self.shared.random.wide(), &self.shared.client);
+        let random = self.shared.random.wide();
+        let client = self.shared.client.id();
         Owner::new(random, client, &original.host(), original.pid(), label)
     }
 
@@ -66,10 +67,15 @@ impl Writer {
     ) -> Result<Option<Grant>, Failure> {
         let mut request = Request::new(self.name.clone(), owner.clone(), Mode::Read, self.ttl);
         request.min_hold = min_hold;
-        let acquire = || self.call(self.shared.backend.acquire(&request));
-        match (self.shared.across_grace(acquire, |it| it.as_ref().err())).await? {
+        let acquire = || self.call(self.shared.backend.acquire(CallContext::NORMAL, &request));
+        let grace_end = |answer: &Result<Attempt, Failure>| match answer {
+            Ok(Attempt::InGrace { until }) => Some(*until),
+            _ => None,
+        };
+        match self.shared.across_grace(acquire, grace_end).await? {
             Attempt::Granted(grant) => Ok(Some(grant)),
             Attempt::Ended => Ok(None),
+            Attempt::InGrace { .. } => Err(Failure::in_grace()),
             _ => {
                 let message = format!("{:?} is in use as a lock", self.name);
                 Err(Failure::new(ErrorKind::Busy, Sent::No, message))
@@ -82,7 +88,9 @@ impl Writer {
         let Self { shared, name, ttl } = self;
         let renewal = Renewal::new(name.clone(), owner.clone(), Mode::Read, grant.token, *ttl);
         let until = shared.clock.now().after(ttl.get());
-        let renewed = shared.hedged(until, "the heartbeat", || Box::pin(shared.renew(&renewal)));
+        let renewed = shared.hedged(until, "the heartbeat", |cx| {
+            Box::pin(shared.renew(cx, &renewal))
+        });
         Ok(matches!(renewed.await?, Renewed::Renewed(_)))
     }
 
@@ -91,7 +99,10 @@ impl Writer {
         owner: &Owner,
         min_hold: Option<Duration>,
     ) -> Result<(), Failure> {
-        let release = self.shared.backend.release(&self.name, owner, min_hold);
+        let release = self
+            .shared
+            .backend
+            .release(CallContext::NORMAL, &self.name, owner, min_hold);
         self.call(release).await.map(drop)
     }
 
@@ -102,11 +113,11 @@ impl Writer {
     /// Removes the last of `owners` first, so that an older entry never outlives its successor.
     pub(super) async fn remove(&self, owners: &[&Owner]) -> Result<(), Failure> {
         for owner in owners.iter().rev() {
-            self.call(
-                self.shared
-                    .backend
-                    .force_release(&self.name, owner.as_str()),
-            )
+            self.call(self.shared.backend.force_release(
+                CallContext::NORMAL,
+                &self.name,
+                owner.as_str(),
+            ))
             .await?;
         }
         Ok(())

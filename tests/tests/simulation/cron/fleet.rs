@@ -11,8 +11,8 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Name, Owner, Released,
-        Renewal, Renewed, Replies, Request, ScanStep, Sent, Status,
+        Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
+        Failure, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Sent, Status,
         memory::Memory,
         register::{RegisterStore, Settings},
     },
@@ -197,59 +197,94 @@ impl<B: Backend> Backend for Mortal<B> {
         self.0.capabilities()
     }
 
-    fn clock(&self) -> Option<Clock> {
-        Some(self.1.clone())
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        self.0.attach(client).with_clock(self.1.clone())
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.0.attach(client)
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            self.trace('+', &request.name, request.owner.as_str(), request.min_hold);
+            self.send(self.0.acquire(cx, request)).await
+        })
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.trace('+', &request.name, request.owner.as_str(), request.min_hold);
-        self.send(self.0.acquire(request)).await
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let renewed = self
+                .send(async { Ok(self.0.renew(cx, renewals).await) })
+                .await;
+            renewed.unwrap_or_else(|failure| vec![Err(failure); renewals.len()].into())
+        })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let renewed = self.send(async { Ok(self.0.renew(renewals).await) }).await;
-        renewed.unwrap_or_else(|failure| vec![Err(failure); renewals.len()].into())
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.trace('-', name, owner.as_str(), hold);
-        self.send(self.0.release(name, owner, hold)).await
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            self.trace('-', name, owner.as_str(), hold);
+            self.send(self.0.release(cx, name, owner, hold)).await
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.send(self.0.detach(renewal)).await
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move { self.send(self.0.detach(cx, renewal)).await })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.trace('?', name, "", None);
-        let mut status = self.send(self.0.inspect(name)).await?;
-        if self.2.hides_ages.load(Relaxed) {
-            for holder in &mut status.holders {
-                holder.held_for = None;
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move {
+            self.trace('?', name, "", None);
+            let mut status = self.send(self.0.inspect(cx, name)).await?;
+            if self.2.hides_ages.load(Relaxed) {
+                for holder in &mut status.holders {
+                    holder.held_for = None;
+                }
             }
-        }
-        Ok(status)
+            Ok(status)
+        })
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.send(self.0.scan(prefix, cursor)).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        Box::pin(async move { self.send(self.0.scan(cx, prefix, cursor)).await })
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.trace('!', name, observed, None);
-        self.send(self.0.force_release(name, observed)).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            self.trace('!', name, observed, None);
+            self.send(self.0.force_release(cx, name, observed)).await
+        })
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        self.send(self.0.ping()).await
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move { self.send(self.0.ping(cx)).await })
     }
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Attempt, Backend, Busy, Capabilities, ClientId, Cursor, Events, Failure, Holder,
-        HolderKind, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
-        memory::Memory,
+        Attachment, Attempt, Backend, BoxFuture, Busy, CallContext, Capabilities, ClientHandle,
+        Cursor, Failure, Holder, HolderKind, Name, Owner, Released, Renewal, Renewed, Replies,
+        Request, ScanStep, Status, memory::Memory,
     },
-    clock::Clock,
 };
 use tokio::time::Instant;
 
@@ -29,51 +28,83 @@ impl Backend for Scripted {
         capabilities
     }
 
-    fn clock(&self) -> Option<Clock> {
-        self.memory.clock()
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
+    fn attach(&self, client: ClientHandle) -> Attachment {
         self.memory.attach(client)
     }
 
     /// As on etcd, only `inspect` reports the holder's age.
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        if request.min_hold.is_some() && !self.has_min_hold {
-            return Err(Failure::unsupported("no minimum hold"));
-        }
-        let mut holder = (self.holder)(self.start.elapsed().as_secs());
-        holder.iter_mut().for_each(|it| it.held_for = None);
-        Ok(Attempt::Busy(Busy::new(Duration::ZERO, holder)))
+    fn acquire<'a>(
+        &'a self,
+        _: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            if request.min_hold.is_some() && !self.has_min_hold {
+                return Err(Failure::unsupported("no minimum hold"));
+            }
+            let mut holder = (self.holder)(self.start.elapsed().as_secs());
+            holder.iter_mut().for_each(|it| it.held_for = None);
+            Ok(Attempt::Busy(Busy::new(Duration::ZERO, holder)))
+        })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        let holders = Vec::from_iter((self.holder)(self.start.elapsed().as_secs()));
-        Ok(Status::new(name.to_string(), holders, Vec::new()))
+    fn inspect<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move {
+            let holders = Vec::from_iter((self.holder)(self.start.elapsed().as_secs()));
+            Ok(Status::new(name.to_string(), holders, Vec::new()))
+        })
     }
 
-    async fn release(&self, _: &Name, _: &Owner, _: Option<Duration>) -> Result<Released, Failure> {
-        Ok(Released::NotOurs)
+    fn release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        _: &'a Name,
+        _: &'a Owner,
+        _: Option<Duration>,
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move { Ok(Released::NotOurs) })
     }
 
-    async fn renew(&self, _: &[Renewal]) -> Replies<'_> {
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        _: &'b CallContext,
+        _: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
         unreachable!()
     }
 
-    async fn detach(&self, _: &Renewal) -> Result<Renewed, Failure> {
+    fn detach<'a>(
+        &'a self,
+        _: &'a CallContext,
+        _: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
         unreachable!()
     }
 
-    async fn scan(&self, _: &str, _: Option<&Cursor>) -> Result<ScanStep, Failure> {
+    fn scan<'a>(
+        &'a self,
+        _: &'a CallContext,
+        _: &'a str,
+        _: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
         unreachable!()
     }
 
-    async fn force_release(&self, _: &Name, _: &str) -> Result<bool, Failure> {
+    fn force_release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        _: &'a Name,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
         unreachable!()
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        Ok(())
+    fn ping<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move { Ok(()) })
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::{
     Client,
-    backend::{Backend, Events},
+    backend::{Backend, CallContext, ClientHandle, Events},
 };
 use leasehold_core::{Attempt, ClientId, Name, Request, Wait};
 use leasehold_tests::ordered_queue::{Cluster, Etcd, Fault, Handle, Rpc};
@@ -33,7 +33,7 @@ impl Scene {
         let scene = Self {
             other: cluster.handle(2),
             ahead: (1..=count).map(waiter).collect(),
-            events: store.attach(&ClientId::new(1)),
+            events: store.attach(ClientHandle::new(ClientId::new(1))).events,
             cluster,
             store,
             request,
@@ -46,9 +46,16 @@ impl Scene {
     async fn wait(&self, count: u32) {
         for _ in 0..count {
             for request in &self.ahead {
-                self.other.acquire(request).await.unwrap();
+                self.other
+                    .acquire(CallContext::NORMAL, request)
+                    .await
+                    .unwrap();
             }
-            let attempt = self.store.acquire(&self.request).await.unwrap();
+            let attempt = self
+                .store
+                .acquire(CallContext::NORMAL, &self.request)
+                .await
+                .unwrap();
             std::assert_matches!(attempt, Attempt::Queued(_));
             sleep(secs(3)).await;
         }
@@ -56,7 +63,10 @@ impl Scene {
 
     async fn blocker_leaves(&mut self) {
         let Request { name, owner, .. } = self.ahead.pop().unwrap();
-        self.other.release(&name, &owner, None).await.unwrap();
+        self.other
+            .release(CallContext::NORMAL, &name, &owner, None)
+            .await
+            .unwrap();
         woken(&mut self.events, &self.request).await;
     }
 
@@ -66,14 +76,21 @@ impl Scene {
         self.store
             .link
             .script(move |it| (it == rpc).then_some(fault));
-        self.store.acquire(&self.request).await.unwrap_err();
+        self.store
+            .acquire(CallContext::NORMAL, &self.request)
+            .await
+            .unwrap_err();
         self.store.link.script(|_| None);
     }
 
     /// The next attempt is granted in the same place, and its lease lasts the full TTL.
     async fn assert_full_grant(&self) {
         let created = entries(&self.cluster)[0].created;
-        let attempt = self.store.acquire(&self.request).await.unwrap();
+        let attempt = self
+            .store
+            .acquire(CallContext::NORMAL, &self.request)
+            .await
+            .unwrap();
         let Attempt::Granted(grant) = attempt else {
             panic!("{attempt:?}")
         };
@@ -147,7 +164,11 @@ async fn a_wake_up_in_a_long_queue_costs_no_write() {
     let mut scene = Scene::behind(70).await;
     let requests = scene.record_requests();
     let Request { name, owner, .. } = scene.ahead.pop().unwrap();
-    scene.other.release(&name, &owner, None).await.unwrap();
+    scene
+        .other
+        .release(CallContext::NORMAL, &name, &owner, None)
+        .await
+        .unwrap();
     sleep(secs(1)).await;
     scene.wait(1).await;
     let requests = requests.lock().unwrap().clone();
@@ -183,7 +204,10 @@ async fn a_cancellation_after_an_unanswered_claim_frees_the_lock() {
         let refusals = move |_| (!outage.is_zero()).then_some(Fault::Refused);
         scene.store.link.script(refusals);
         let Request { name, owner, .. } = &scene.request;
-        let released = scene.store.release(name, owner, None).await;
+        let released = scene
+            .store
+            .release(CallContext::NORMAL, name, owner, None)
+            .await;
         assert_eq!(released.is_ok(), outage.is_zero());
         sleep(outage).await;
         scene.store.link.script(|_| None);
@@ -206,7 +230,11 @@ async fn a_revoked_spare_lease_costs_no_place() {
     let own = entries(&scene.cluster).remove(1);
     let spare = scene.lease_of_another_lock().await;
     let (name, owner) = (Name::new("other").unwrap(), writer(200).owner);
-    scene.store.release(&name, &owner, None).await.unwrap();
+    scene
+        .store
+        .release(CallContext::NORMAL, &name, &owner, None)
+        .await
+        .unwrap();
     scene.cluster.server.with(|it| it.revoke(spare));
     scene.blocker_leaves().await;
     let lease = take(&scene.store, &scene.request).await;
@@ -224,7 +252,10 @@ async fn a_short_wait_completes_a_hand_off_that_began_in_time() {
     let lock = Client::new(store).unwrap().lock("n").with_wait(millis(100));
     let (guard, _) = tokio::join!(lock.acquire(), async {
         sleep(millis(70)).await;
-        other.release(&held.name, &held.owner, None).await.unwrap()
+        other
+            .release(CallContext::NORMAL, &held.name, &held.owner, None)
+            .await
+            .unwrap()
     });
     assert!(guard.unwrap().remaining() > TTL - secs(1));
 }

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use leasehold::backend::Backend;
+use leasehold::backend::{Backend, CallContext};
 use leasehold_core::Mode;
 use leasehold_tests::ordered_queue::{Etcd, Fault, Protocol, Rpc, ZooKeeper};
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ async fn few_retries_and_then_all<P: Protocol>() {
         (rpc == Rpc::Delete).then_some(Fault::Refused)
     });
     for reader in &readers {
-        let release = store.release(&reader.name, &reader.owner, None);
+        let release = store.release(CallContext::NORMAL, &reader.name, &reader.owner, None);
         release.await.unwrap_err();
     }
     deletes.store(0, Relaxed);

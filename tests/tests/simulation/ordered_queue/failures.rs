@@ -7,7 +7,7 @@ use std::sync::{
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Backend, Failure, Sent},
+    backend::{Backend, CallContext, ClientHandle, Failure, Sent},
 };
 use leasehold_core::{Attempt, ClientId, Mode, Renewal, Request, Ttl, Wait};
 use leasehold_tests::ordered_queue::{Cluster, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper};
@@ -27,7 +27,10 @@ fn panic_in(wanted: Rpc) -> impl FnMut(Rpc) -> Option<Fault> {
 async fn a_panic_in_a_call_fails_its_caller_and_no_later_one() {
     let (_, store) = etcd();
     store.link.script(panic_in(Rpc::Create));
-    let failure = store.acquire(&writer(1)).await.unwrap_err();
+    let failure = store
+        .acquire(CallContext::NORMAL, &writer(1))
+        .await
+        .unwrap_err();
     assert!(!failure.is_transient(), "{failure:?}");
     assert_eq!(failure.sent(), Sent::Maybe);
     store.link.script(|_| None);
@@ -39,10 +42,13 @@ async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
     let (_, store) = start::<ZooKeeper>();
     store.link.script(panic_in(Rpc::Watch));
     let first = take(&store, &writer(1)).await;
-    store.acquire(&waiter(2)).await.unwrap();
+    store
+        .acquire(CallContext::NORMAL, &waiter(2))
+        .await
+        .unwrap();
     sleep(secs(1)).await;
     store
-        .release(&first.name, &first.owner, None)
+        .release(CallContext::NORMAL, &first.name, &first.owner, None)
         .await
         .unwrap();
     assert!(take(&store, &waiter(2)).await.token > first.token);
@@ -51,12 +57,12 @@ async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
 #[tokio::test(start_paused = true)]
 async fn a_withdrawal_is_retried_until_it_is_confirmed() {
     let ((cluster, store), request) = (start::<ZooKeeper>(), waiter(2));
-    store.acquire(&request).await.unwrap();
+    store.acquire(CallContext::NORMAL, &request).await.unwrap();
     store
         .link
         .script(|rpc| (rpc == Rpc::Delete).then_some(Fault::RequestLost));
     store
-        .release(&request.name, &request.owner, None)
+        .release(CallContext::NORMAL, &request.name, &request.owner, None)
         .await
         .unwrap_err();
     sleep(TTL * 20).await;
@@ -76,7 +82,9 @@ async fn a_repeated_deletion_that_finds_nothing_has_an_unknown_outcome() {
             delete_first(&cluster);
         }
         store.link.fail_next(Rpc::Delete, Fault::Repeated);
-        let released = store.release(&lease.name, &lease.owner, None).await;
+        let released = store
+            .release(CallContext::NORMAL, &lease.name, &lease.owner, None)
+            .await;
         assert_eq!(released.unwrap_err().sent(), Sent::Maybe);
         // The lease is retired without another call.
         sleep(secs(1)).await;
@@ -94,14 +102,23 @@ async fn a_failed_revocation_is_retried_before_a_late_create_arrives() {
         let other = cluster.handle(2);
         let held = take(&other, &writer(1)).await;
         store.link.fail_next(Rpc::Create, Fault::Delayed(secs(5)));
-        store.acquire(&request).await.unwrap_err();
-        store.link.fail_next(Rpc::Revoke, Fault::Refused);
-        store.acquire(&request).await.unwrap_err();
         store
-            .release(&request.name, &request.owner, None)
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap_err();
+        store.link.fail_next(Rpc::Revoke, Fault::Refused);
+        store
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap_err();
+        store
+            .release(CallContext::NORMAL, &request.name, &request.owner, None)
             .await
             .unwrap();
-        other.release(&held.name, &held.owner, None).await.unwrap();
+        other
+            .release(CallContext::NORMAL, &held.name, &held.owner, None)
+            .await
+            .unwrap();
         sleep(secs(5)).await;
         is_blocked.push(has_entry(&cluster, &request));
     }
@@ -114,16 +131,25 @@ async fn a_key_that_a_retry_recreates_lasts_as_long_as_its_grant() {
     let (cluster, store) = etcd();
     let (other, request) = (cluster.handle(2), waiter(2));
     store.link.fail_next(Rpc::Create, Fault::ReplyLost);
-    store.acquire(&request).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &request)
+        .await
+        .unwrap_err();
     store.link.fail_next(Rpc::Revoke, Fault::Refused);
-    store.acquire(&request).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &request)
+        .await
+        .unwrap_err();
     delete_first(&cluster);
     let held = take(&other, &writer(1)).await;
-    let mut events = store.attach(&ClientId::new(1));
+    let mut events = store.attach(ClientHandle::new(ClientId::new(1))).events;
     for _ in 0..2 {
-        store.acquire(&request).await.unwrap();
+        store.acquire(CallContext::NORMAL, &request).await.unwrap();
     }
-    other.release(&held.name, &held.owner, None).await.unwrap();
+    other
+        .release(CallContext::NORMAL, &held.name, &held.owner, None)
+        .await
+        .unwrap();
     woken(&mut events, &request).await;
     let lease = take(&store, &request).await;
     assert_renews(&store, &lease).await;
@@ -153,21 +179,23 @@ async fn calls(
     was_hit: &AtomicBool,
 ) -> Result<(), Failure> {
     let (name, owner) = (&request.name, &request.owner);
-    let first = store.acquire(request).await;
+    let first = store.acquire(CallContext::NORMAL, request).await;
     if let Ok(Attempt::Busy(_)) | Err(Sent::No) = first.as_ref().map_err(Failure::sent) {
         assert!(!has_entry(cluster, request), "nobody withdraws {first:?}");
     }
     first?;
-    if let Attempt::Granted(it) = store.acquire(request).await? {
+    if let Attempt::Granted(it) = store.acquire(CallContext::NORMAL, request).await? {
         let mut lease = Renewal::new(name.clone(), owner.clone(), request.mode, it.token, it.ttl);
         for _ in 0..2 {
             renew(store, &lease).await?;
             lease.ttl = Ttl::clamped(it.ttl.get() * 2);
         }
-        store.downgrade(&lease).await?;
+        store.downgrade(CallContext::NORMAL, &lease).await?;
     }
     let before = entries(cluster);
-    let released = store.release(name, owner, request.min_hold).await;
+    let released = store
+        .release(CallContext::NORMAL, name, owner, request.min_hold)
+        .await;
     if released.as_ref().is_err_and(|it| it.sent() == Sent::No) {
         sleep(secs(2)).await;
         assert_eq!(entries(cluster), before, "a retry reports a loss");
@@ -175,7 +203,10 @@ async fn calls(
     released?;
     // A force-release rereads after a lost reply, and may succeed if the entry is gone.
     let was_hit_before = was_hit.load(Ordering::Relaxed);
-    if store.force_release(name, owner.as_str()).await? {
+    if store
+        .force_release(CallContext::NORMAL, name, owner.as_str())
+        .await?
+    {
         assert!(!has_entry(cluster, request));
         was_hit.store(was_hit_before, Ordering::Relaxed);
     }
@@ -217,7 +248,9 @@ async fn a_call_fails_if_any_of_its_steps_does_and_leaves_nothing() {
             "{case}, {pattern:b}"
         );
         // A removal that fails is retried in the background.
-        let _ = store.release(&request.name, &request.owner, None).await;
+        let _ = store
+            .release(CallContext::NORMAL, &request.name, &request.owner, None)
+            .await;
         sleep(secs(5)).await;
         let is_left = request.min_hold.is_none() && has_entry(&cluster, &request);
         assert!(!is_left, "{case}, {pattern:b}");

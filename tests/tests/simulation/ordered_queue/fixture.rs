@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Event, Events, Failure, ordered_queue::Entry};
+use leasehold::backend::{Backend, CallContext, Event, Events, Failure, ordered_queue::Entry};
 use leasehold_core::{
     Attempt, ClientId, Label, Mode, Name, Owner, Renewal, Renewed, Request, Ttl, Wait,
 };
@@ -40,7 +40,7 @@ pub(super) fn waiter(number: u128) -> Request {
 }
 
 pub(super) async fn take(store: &impl Backend, request: &Request) -> Renewal {
-    let Attempt::Granted(grant) = store.acquire(request).await.unwrap() else {
+    let Attempt::Granted(grant) = store.acquire(CallContext::NORMAL, request).await.unwrap() else {
         panic!("not granted")
     };
     let (name, owner) = (request.name.clone(), request.owner.clone());
@@ -55,7 +55,7 @@ pub(super) async fn woken(events: &mut Events, waiter: &Request) {
 
 pub(super) async fn renew(store: &impl Backend, lease: &Renewal) -> Result<Renewed, Failure> {
     store
-        .renew(std::slice::from_ref(lease))
+        .renew(CallContext::NORMAL, std::slice::from_ref(lease))
         .await
         .answers
         .remove(0)

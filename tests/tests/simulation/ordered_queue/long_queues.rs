@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, backend::Backend, random::Random};
+use leasehold::{
+    Client,
+    backend::{Backend, CallContext},
+    random::Random,
+};
 use leasehold_core::{Attempt, Mode, Request, Wait};
 use leasehold_tests::ordered_queue::{
     Cluster, Costs, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper,
@@ -42,12 +46,12 @@ fn keys_read<P: Protocol>(cluster: &Cluster<P>) -> u32 {
 
 async fn attempt_all(store: &impl Backend, requests: &[Request]) {
     for request in requests {
-        store.acquire(request).await.unwrap();
+        store.acquire(CallContext::NORMAL, request).await.unwrap();
     }
 }
 
 async fn leave(store: &impl Backend, request: &Request) {
-    let release = store.release(&request.name, &request.owner, None);
+    let release = store.release(CallContext::NORMAL, &request.name, &request.owner, None);
     release.await.unwrap();
 }
 
@@ -82,7 +86,7 @@ async fn joining_waiting_and_leaving_do_not_read_the_queue() {
         for pair in requests[10..].chunks(2) {
             leave(&store, &pair[0]).await;
             sleep(MILLI * 5).await;
-            store.acquire(&pair[1]).await.unwrap();
+            store.acquire(CallContext::NORMAL, &pair[1]).await.unwrap();
         }
         assert_cheap("leaving", 55).await;
     }
@@ -129,7 +133,10 @@ async fn permits_are_handed_on_without_a_heartbeat() {
         let mut requests = Vec::from_iter((0..100).map(|it| request(it, permit)));
         for (at, request) in requests.iter_mut().enumerate() {
             request.wait = Some(Wait::new(0, None, TTL));
-            store(at).acquire(request).await.unwrap();
+            store(at)
+                .acquire(CallContext::NORMAL, request)
+                .await
+                .unwrap();
         }
         for (at, request) in requests[..97].iter().enumerate() {
             leave(store(at), request).await;
@@ -151,10 +158,19 @@ async fn a_lost_reply_costs_no_place() {
     async fn on<P: Protocol>() {
         let (cluster, store, _) = long_queue::<P>().await;
         store.link.fail_next(Rpc::Create, Fault::ReplyLost);
-        store.acquire(&waiter(80)).await.unwrap_err();
-        store.acquire(&waiter(81)).await.unwrap();
+        store
+            .acquire(CallContext::NORMAL, &waiter(80))
+            .await
+            .unwrap_err();
+        store
+            .acquire(CallContext::NORMAL, &waiter(81))
+            .await
+            .unwrap();
         let before = entries(&cluster);
-        let attempt = store.acquire(&waiter(80)).await.unwrap();
+        let attempt = store
+            .acquire(CallContext::NORMAL, &waiter(80))
+            .await
+            .unwrap();
         std::assert_matches!(attempt, Attempt::Queued(_));
         assert_eq!(entries(&cluster), before);
         assert!(before[80].is_of(&waiter(80).owner));
@@ -174,13 +190,16 @@ async fn a_caller_that_overtakes_its_burst_gets_a_free_lock() {
         let mut burst = JoinSet::new();
         for number in 0..8 {
             let store = Arc::clone(&store);
-            burst.spawn(async move { store.acquire(&waiter(number)).await });
+            burst.spawn(async move { store.acquire(CallContext::NORMAL, &waiter(number)).await });
         }
         sleep(MILLI).await;
         store.link.script(|_| None);
         let lease = take(&*store, &waiter(8)).await;
         assert_renews(&*store, &lease).await;
-        let next = store.acquire(&waiter(9)).await.unwrap();
+        let next = store
+            .acquire(CallContext::NORMAL, &waiter(9))
+            .await
+            .unwrap();
         std::assert_matches!(next, Attempt::Queued(_));
         sleep(TTL - secs(1)).await;
         assert!(entries(&cluster)[0].is_of(&lease.owner));
@@ -198,7 +217,7 @@ async fn each_caller_of_a_burst_learns_the_holder() {
         let mut burst = JoinSet::new();
         for number in 0..60 {
             let store = Arc::clone(&store);
-            burst.spawn(async move { store.acquire(&waiter(number)).await });
+            burst.spawn(async move { store.acquire(CallContext::NORMAL, &waiter(number)).await });
         }
         for attempt in timeout(MILLI * 10, burst.join_all()).await.unwrap() {
             let Ok(Attempt::Queued(queued)) = attempt else {
@@ -236,7 +255,11 @@ async fn a_waiter_learns_its_place_and_the_holder() {
     async fn on<P: Protocol>() {
         let (_, store, requests) = long_queue::<P>().await;
         let assert_last_sees = async |place: u32, holder: &Request| {
-            let Attempt::Queued(queued) = store.acquire(&requests[79]).await.unwrap() else {
+            let Attempt::Queued(queued) = store
+                .acquire(CallContext::NORMAL, &requests[79])
+                .await
+                .unwrap()
+            else {
                 panic!("not queued")
             };
             assert_eq!(queued.place, place);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::Backend;
+use leasehold::backend::{Backend, CallContext, ClientHandle};
 use leasehold_core::{Attempt, ClientId, Mode, Renewal};
 use leasehold_tests::ordered_queue::{Cluster, Fault, Handle, Rpc, ZooKeeper};
 use tokio::time::sleep;
@@ -39,10 +39,10 @@ async fn a_waiter_behind_them_is_not_woken_in_vain() {
         (permit, permit),
     ] {
         let (cluster, store, _) = held_by_forty(held).await;
-        let mut events = store.attach(&ClientId::new(1));
+        let mut events = store.attach(ClientHandle::new(ClientId::new(1))).events;
         let mut request = waiter(100);
         request.mode = wanted;
-        let attempt = store.acquire(&request).await.unwrap();
+        let attempt = store.acquire(CallContext::NORMAL, &request).await.unwrap();
         std::assert_matches!(attempt, Attempt::Queued(_));
         assert_quiet(&cluster).await;
         let event = tokio::time::timeout(secs(1), events.recv()).await;
@@ -53,7 +53,10 @@ async fn a_waiter_behind_them_is_not_woken_in_vain() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_with_a_note_does_not_poll() {
     let (cluster, store, leases) = held_by_forty(Mode::Read).await;
-    store.annotate(&leases[35], Some("note")).await.unwrap();
+    store
+        .annotate(CallContext::NORMAL, &leases[35], Some("note"))
+        .await
+        .unwrap();
     assert_quiet(&cluster).await;
 }
 
@@ -61,7 +64,10 @@ async fn a_holder_with_a_note_does_not_poll() {
 async fn a_holder_whose_write_lost_its_reply_keeps_its_lock() {
     let (_, store, leases) = held_by_forty(Mode::Read).await;
     store.link.fail_next(Rpc::Write, Fault::ReplyLost);
-    store.annotate(&leases[35], Some("note")).await.unwrap_err();
+    store
+        .annotate(CallContext::NORMAL, &leases[35], Some("note"))
+        .await
+        .unwrap_err();
     assert_renews(&store, &leases[35]).await;
 }
 
@@ -70,7 +76,10 @@ async fn a_reader_whose_write_lost_its_reply_joins_them() {
     let (_, store, leases) = held_by_forty(Mode::Read).await;
     let reader = request(100, Mode::Read);
     store.link.fail_next(Rpc::Write, Fault::ReplyLost);
-    store.acquire(&reader).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &reader)
+        .await
+        .unwrap_err();
     take(&store, &request(101, Mode::Read)).await;
     assert_eq!(take(&store, &reader).await.token, leases[0].token);
 }

@@ -2,7 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{Client, JobOutcome, backend::Backend, clock::Clock, random::Random};
+use leasehold::{
+    Client, JobOutcome,
+    backend::{Backend, CallContext, ClientHandle, ClientId},
+    clock::Clock,
+    random::Random,
+};
 use leasehold_core::{Attempt, Mode, Request};
 use leasehold_tests::ordered_queue::{Fault, Rpc};
 use tokio::time::sleep;
@@ -23,12 +28,25 @@ async fn an_owner_whose_release_lost_its_reply_has_ended() {
     let request = record(1);
     take(&store, &request).await;
     store.link.fail_next(Rpc::Write, Fault::ReplyLost);
-    let release = store.release(&request.name, &request.owner, request.min_hold);
+    let release = store.release(
+        CallContext::NORMAL,
+        &request.name,
+        &request.owner,
+        request.min_hold,
+    );
     release.await.unwrap_err();
     let kept = entries(&cluster);
     for _ in 0..2 {
-        assert_eq!(store.acquire(&request).await.unwrap(), Attempt::Ended);
-        let release = store.release(&request.name, &request.owner, request.min_hold);
+        assert_eq!(
+            store.acquire(CallContext::NORMAL, &request).await.unwrap(),
+            Attempt::Ended
+        );
+        let release = store.release(
+            CallContext::NORMAL,
+            &request.name,
+            &request.owner,
+            request.min_hold,
+        );
         release.await.unwrap();
     }
     sleep(HOUR / 2).await;
@@ -40,10 +58,16 @@ async fn an_owner_whose_entry_expired_in_an_outage_has_not_ended() {
     let (cluster, store) = etcd();
     take(&store, &record(1)).await;
     store.link.fail_next(Rpc::Write, Fault::ReplyLost);
-    store.acquire(&record(2)).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &record(2))
+        .await
+        .unwrap_err();
     store.link.script(|_| Some(Fault::Refused));
     sleep(TTL * 2).await;
-    store.acquire(&record(2)).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &record(2))
+        .await
+        .unwrap_err();
     store.link.script(|_| None);
     take(&store, &record(2)).await;
     sleep(HOUR / 2).await;
@@ -55,9 +79,15 @@ async fn an_owner_whose_lease_awaits_its_revocation_has_not_ended() {
     let (_, store) = etcd();
     take(&store, &record(1)).await;
     store.link.fail_next(Rpc::Create, Fault::RequestLost);
-    store.acquire(&record(2)).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &record(2))
+        .await
+        .unwrap_err();
     store.link.fail_next(Rpc::Revoke, Fault::Refused);
-    store.acquire(&record(2)).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &record(2))
+        .await
+        .unwrap_err();
     take(&store, &record(2)).await;
 }
 
@@ -80,7 +110,8 @@ async fn a_result_is_recorded_once_after_an_outage_at_any_step() {
         for step in 0..20 {
             let (cluster, store) = etcd();
             let link = Arc::clone(&store.link);
-            let outage = outage_at(step, length, store.clock().unwrap());
+            let clock = store.attach(ClientHandle::new(ClientId::new(0))).clock;
+            let outage = outage_at(step, length, clock);
             let builder = Client::builder().random(Random::seeded(step));
             let client = builder.build(store).unwrap();
             let job = client.lock("n").once_per(HOUR).with_record(true);

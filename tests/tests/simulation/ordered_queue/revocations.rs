@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::backend::Backend;
+use leasehold::backend::{Backend, CallContext};
 use leasehold_core::{Name, Request};
 use leasehold_tests::ordered_queue::{Cluster, Etcd, Fault, Handle, Rpc};
 use tokio::time::sleep;
@@ -21,14 +21,17 @@ const DELAY: Duration = secs(20);
 /// Leaves a create request on its way, and makes the next two revocations fail.
 async fn delay_a_create(store: &Handle<Etcd>, request: &Request) {
     store.link.fail_next(Rpc::Create, Fault::Delayed(DELAY));
-    store.acquire(request).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, request)
+        .await
+        .unwrap_err();
     let mut faults = [Fault::Refused, Fault::RequestLost].into_iter();
     let script = move |rpc| (rpc == Rpc::Revoke).then(|| faults.next())?;
     store.link.script(script);
 }
 
 async fn release(store: &Handle<Etcd>, request: &Request) {
-    let released = store.release(&request.name, &request.owner, None);
+    let released = store.release(CallContext::NORMAL, &request.name, &request.owner, None);
     released.await.unwrap();
 }
 
@@ -61,7 +64,7 @@ async fn a_late_create_is_rejected_after_a_hand_over() {
     let (cluster, store) = etcd();
     delay_a_create(&store, &writer(1)).await;
     let lease = take(&store, &writer(1)).await;
-    store.detach(&lease).await.unwrap();
+    store.detach(CallContext::NORMAL, &lease).await.unwrap();
     sleep(secs(5)).await;
     assert_eq!(entries(&cluster).len(), 1);
     release(&cluster.handle(2), &writer(1)).await;
@@ -73,7 +76,12 @@ async fn a_late_create_is_rejected_after_a_min_hold() {
     let (cluster, store) = etcd();
     delay_a_create(&store, &writer(1)).await;
     let lease = take(&store, &writer(1)).await;
-    let released = store.release(&lease.name, &lease.owner, Some(secs(5)));
+    let released = store.release(
+        CallContext::NORMAL,
+        &lease.name,
+        &lease.owner,
+        Some(secs(5)),
+    );
     released.await.unwrap();
     assert_stays_free(&cluster).await;
 }
@@ -86,7 +94,10 @@ async fn a_late_create_is_rejected_after_the_waiter_s_lease_has_expired() {
     take(&other, &writer(1)).await;
     delay_a_create(&store, &waiter(2)).await;
     sleep(secs(12)).await;
-    store.acquire(&waiter(2)).await.unwrap();
+    store
+        .acquire(CallContext::NORMAL, &waiter(2))
+        .await
+        .unwrap();
     release(&store, &waiter(2)).await;
     release(&other, &writer(1)).await;
     assert_stays_free(&cluster).await;
@@ -99,7 +110,7 @@ async fn a_late_create_is_rejected_on_a_reused_lease() {
     let [mut held, mut waiting] = [writer(2), waiter(3)];
     [held.name, waiting.name] = ["m"; 2].map(|it| Name::new(it).unwrap());
     take(&store, &held).await;
-    store.acquire(&waiting).await.unwrap();
+    store.acquire(CallContext::NORMAL, &waiting).await.unwrap();
     delay_a_create(&store, &writer(1)).await;
     take(&store, &writer(1)).await;
     delete_first(&cluster);
@@ -123,7 +134,10 @@ async fn revocations_are_paced_and_end_when_their_leases_have_expired() {
         _ => None,
     });
     for request in (0..10).map(writer) {
-        store.acquire(&request).await.unwrap_err();
+        store
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap_err();
         take(&store, &request).await;
         delete_first(&cluster);
     }

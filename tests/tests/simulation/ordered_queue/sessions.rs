@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Event};
+use leasehold::backend::{Backend, CallContext, ClientHandle, Event};
 use leasehold_core::{Attempt, Mode, Renewed, Ttl, Wait};
 use leasehold_tests::ordered_queue::{Fault, Rpc, ZooKeeper};
 use tokio::time::{sleep, timeout};
@@ -53,7 +53,10 @@ async fn a_refused_write_does_not_stop_the_renewals() {
             sleep(TTL / 3).await;
             assert_renews(&store, &lease).await;
             assert!(remaining(&cluster) >= TTL);
-            store.annotate(&lease, Some("value")).await.unwrap_err();
+            store
+                .annotate(CallContext::NORMAL, &lease, Some("value"))
+                .await
+                .unwrap_err();
         }
     }
 }
@@ -130,13 +133,15 @@ async fn a_move_during_a_min_hold_covers_a_longer_grant() {
 async fn no_grant_is_pushed_on_a_lease_that_is_too_short_for_the_last_attempt() {
     let ((cluster, store), mut request) = (etcd(), writer(2));
     take(&store, &writer(1)).await;
-    let mut events = store.attach(&request.owner.client());
+    let mut events = store
+        .attach(ClientHandle::new(request.owner.client()))
+        .events;
     for (seq, ttl) in [(0, secs(2)), (1, TTL)] {
         (request.ttl, request.wait) = (Ttl::clamped(ttl), Some(Wait::new(seq, None, ttl)));
-        store.acquire(&request).await.unwrap();
+        store.acquire(CallContext::NORMAL, &request).await.unwrap();
     }
     store
-        .release(&request.name, &writer(1).owner, None)
+        .release(CallContext::NORMAL, &request.name, &writer(1).owner, None)
         .await
         .unwrap();
     let owner = request.owner;
@@ -165,7 +170,7 @@ async fn what_is_being_removed_is_not_renewed() {
     let lease = take(&store, &writer(1)).await;
     store.link.fail_next(Rpc::Delete, Fault::Refused);
     store
-        .release(&lease.name, &lease.owner, None)
+        .release(CallContext::NORMAL, &lease.name, &lease.owner, None)
         .await
         .unwrap_err();
     assert_eq!(renew(&store, &lease).await.unwrap(), Renewed::NotOurs);
@@ -178,7 +183,7 @@ async fn readers_that_hold_together_have_one_fencing_token() {
     let first = take(&store, &request(1, Mode::Read)).await;
     let second = take(&store, &request(2, Mode::Read)).await;
     store
-        .release(&first.name, &first.owner, None)
+        .release(CallContext::NORMAL, &first.name, &first.owner, None)
         .await
         .unwrap();
     let third = take(&store, &request(3, Mode::Read)).await;
@@ -190,7 +195,7 @@ async fn a_deletion_is_reported_even_if_a_renewal_finds_it_first() {
     let (cluster, store) = etcd();
     let lease = take(&store, &writer(1)).await;
     let owner = lease.owner.clone();
-    let mut events = store.attach(&owner.client());
+    let mut events = store.attach(ClientHandle::new(owner.client())).events;
     delete_first(&cluster);
     assert_eq!(renew(&store, &lease).await.unwrap(), Renewed::Missing);
     let event = timeout(secs(1), events.recv()).await;
@@ -201,9 +206,9 @@ async fn a_deletion_is_reported_even_if_a_renewal_finds_it_first() {
 async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     let ((_, store), mut next) = (start::<ZooKeeper>(), writer(2));
     let silent = take(&store, &writer(1)).await;
-    let mut events = store.attach(&next.owner.client());
+    let mut events = store.attach(ClientHandle::new(next.owner.client())).events;
     next.wait = Some(Wait::new(5, None, TTL * 2));
-    let attempt = store.acquire(&next).await.unwrap();
+    let attempt = store.acquire(CallContext::NORMAL, &next).await.unwrap();
     std::assert_matches!(attempt, Attempt::Queued(_));
     woken(&mut events, &next).await;
     assert!(take(&store, &next).await.token > silent.token);
@@ -213,7 +218,10 @@ async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
 async fn a_min_hold_is_not_granted_on_a_waiter_s_lease() {
     let ((cluster, store), mut request) = (etcd(), writer(2));
     take(&store, &writer(1)).await;
-    store.acquire(&waiter(2)).await.unwrap();
+    store
+        .acquire(CallContext::NORMAL, &waiter(2))
+        .await
+        .unwrap();
     delete_first(&cluster);
     request.min_hold = Some(TTL * 100);
     take(&store, &request).await;
@@ -224,7 +232,10 @@ async fn a_min_hold_is_not_granted_on_a_waiter_s_lease() {
 async fn a_min_hold_is_not_granted_on_the_lease_of_an_unanswered_attempt() {
     let ((cluster, store), mut request) = (etcd(), writer(1));
     store.link.fail_next(Rpc::Create, Fault::RequestLost);
-    store.acquire(&request).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &request)
+        .await
+        .unwrap_err();
     request.min_hold = Some(TTL * 100);
     take(&store, &request).await;
     assert!(remaining(&cluster) >= TTL * 100);

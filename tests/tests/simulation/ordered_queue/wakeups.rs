@@ -10,7 +10,7 @@ use std::{
 
 use leasehold::{
     Client,
-    backend::{Backend, Event, Events},
+    backend::{Backend, CallContext, ClientHandle, Event, Events},
     random::Random,
 };
 use leasehold_core::{Attempt, ClientId, Mode, Request, Ttl, Wait};
@@ -24,7 +24,7 @@ const PROMPTLY: Duration = Duration::from_millis(20);
 async fn enqueue(store: &impl Backend, number: u128, mode: Mode) -> Request {
     let mut request = request(number, mode);
     request.wait = Some(Wait::new(0, None, TTL));
-    let attempt = store.acquire(&request).await.unwrap();
+    let attempt = store.acquire(CallContext::NORMAL, &request).await.unwrap();
     assert!(!matches!(attempt, Attempt::Granted(_)));
     request
 }
@@ -38,10 +38,10 @@ async fn assert_granted(events: &mut Events, waiter: &Request) {
 async fn a_downgrade_wakes_a_reader() {
     async fn on<P: Protocol>() {
         let (_, store) = start::<P>();
-        let mut events = store.attach(&ClientId::new(1));
+        let mut events = store.attach(ClientHandle::new(ClientId::new(1))).events;
         let lease = take(&store, &writer(1)).await;
         let reader = enqueue(&store, 2, Mode::Read).await;
-        store.downgrade(&lease).await.unwrap();
+        store.downgrade(CallContext::NORMAL, &lease).await.unwrap();
         assert_granted(&mut events, &reader).await;
     }
     on::<Etcd>().await;
@@ -52,11 +52,14 @@ async fn a_downgrade_wakes_a_reader() {
 async fn two_free_permits_wake_two_waiters() {
     async fn on<P: Protocol>() {
         let (_, store) = start::<P>();
-        let mut events = store.attach(&ClientId::new(1));
+        let mut events = store.attach(ClientHandle::new(ClientId::new(1))).events;
         let [one, both] = [1, 2].map(|count| Mode::permits(2, count).unwrap());
         let held = take(&store, &request(1, both)).await;
         let waiters = [enqueue(&store, 2, one).await, enqueue(&store, 3, one).await];
-        store.release(&held.name, &held.owner, None).await.unwrap();
+        store
+            .release(CallContext::NORMAL, &held.name, &held.owner, None)
+            .await
+            .unwrap();
         for waiter in &waiters {
             assert_granted(&mut events, waiter).await;
         }
@@ -69,13 +72,22 @@ async fn two_free_permits_wake_two_waiters() {
 #[tokio::test(start_paused = true)]
 async fn a_release_elsewhere_wakes_a_waiter_that_queued_during_a_hand_over() {
     let (cluster, store) = etcd();
-    let (other, mut events) = (cluster.handle(2), store.attach(&ClientId::new(1)));
+    let (other, mut events) = (
+        cluster.handle(2),
+        store.attach(ClientHandle::new(ClientId::new(1))).events,
+    );
     let held = take(&other, &writer(1)).await;
     let slow_writes = |rpc| (rpc == Rpc::Write).then_some(Fault::Delayed(PROMPTLY));
     store.link.script(slow_writes);
-    let (detached, waiter) = tokio::join!(store.detach(&held), enqueue(&store, 2, Mode::Exclusive));
+    let (detached, waiter) = tokio::join!(
+        store.detach(CallContext::NORMAL, &held),
+        enqueue(&store, 2, Mode::Exclusive)
+    );
     detached.unwrap();
-    other.release(&held.name, &held.owner, None).await.unwrap();
+    other
+        .release(CallContext::NORMAL, &held.name, &held.owner, None)
+        .await
+        .unwrap();
     timeout(PROMPTLY, woken(&mut events, &waiter))
         .await
         .unwrap();
@@ -85,13 +97,16 @@ async fn a_release_elsewhere_wakes_a_waiter_that_queued_during_a_hand_over() {
 #[tokio::test(start_paused = true)]
 async fn a_release_wakes_a_reader_whose_watch_is_slow() {
     let (_, store) = etcd();
-    let mut events = store.attach(&ClientId::new(1));
+    let mut events = store.attach(ClientHandle::new(ClientId::new(1))).events;
     let slow_watches = |rpc| (rpc == Rpc::Watch).then_some(Fault::Delayed(TTL));
     store.link.script(slow_watches);
     let held = take(&store, &writer(1)).await;
     let reader = enqueue(&store, 2, Mode::Read).await;
     sleep(secs(1) / 2).await;
-    store.release(&held.name, &held.owner, None).await.unwrap();
+    store
+        .release(CallContext::NORMAL, &held.name, &held.owner, None)
+        .await
+        .unwrap();
     assert_granted(&mut events, &reader).await;
 }
 
@@ -99,15 +114,24 @@ async fn a_release_wakes_a_reader_whose_watch_is_slow() {
 async fn a_permit_whose_first_reply_was_lost_wakes_the_next_waiter() {
     async fn on<P: Protocol>() {
         let (cluster, store) = start::<P>();
-        let (other, mut events) = (cluster.handle(2), store.attach(&ClientId::new(1)));
+        let (other, mut events) = (
+            cluster.handle(2),
+            store.attach(ClientHandle::new(ClientId::new(1))).events,
+        );
         let [one, both] = [1, 2].map(|count| Mode::permits(2, count).unwrap());
         let held = take(&other, &request(1, both)).await;
         let mut first = waiter(2);
         first.mode = one;
         other.link.fail_next(Rpc::Create, Fault::ReplyLost);
-        other.acquire(&first).await.unwrap_err();
+        other
+            .acquire(CallContext::NORMAL, &first)
+            .await
+            .unwrap_err();
         let second = enqueue(&store, 3, one).await;
-        other.release(&held.name, &held.owner, None).await.unwrap();
+        other
+            .release(CallContext::NORMAL, &held.name, &held.owner, None)
+            .await
+            .unwrap();
         take(&other, &first).await;
         assert_granted(&mut events, &second).await;
     }

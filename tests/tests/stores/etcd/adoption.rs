@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{
     Status,
     backend::{
-        Backend,
+        Backend, CallContext,
         etcd::{Config, Etcd},
     },
 };
@@ -31,7 +31,10 @@ async fn the_marker_outlasts_an_extension_that_its_adoption_restarts() {
     until("it has run down", async || left().await < EXTENSION * 2 / 5).await;
 
     let _guard = taker.adopt(lease).await.unwrap();
-    let markers = store.scan("leasehold-adopted.", None).await.unwrap();
+    let markers = store
+        .scan(CallContext::NORMAL, "leasehold-adopted.", None)
+        .await
+        .unwrap();
     let (marker, lease) = (remaining(&markers.entries[0]), left().await);
     assert!(marker > lease, "{marker:?} and {lease:?}");
 }

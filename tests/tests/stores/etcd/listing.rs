@@ -1,7 +1,7 @@
 //! A listing whose locks change between its pages.
 
 use leasehold::backend::{
-    Backend,
+    Backend, CallContext,
     etcd::{Config, Etcd},
 };
 use leasehold_testkit::servers::EtcdCluster;
@@ -20,7 +20,11 @@ async fn a_later_page_has_the_remaining_time_of_a_holder_that_changed_its_lease(
     }
     let config = Config::from_url(&cluster.url()).unwrap();
     let observer = Etcd::connect(config).await.unwrap();
-    let cursor = observer.scan("", None).await.unwrap().next;
+    let cursor = observer
+        .scan(CallContext::NORMAL, "", None)
+        .await
+        .unwrap()
+        .next;
 
     let entry = cluster.ctl(&["get", "--prefix", "lock/z/", "--write-out=json"]);
     let entry: serde_json::Value = serde_json::from_str(&entry).unwrap();
@@ -28,7 +32,10 @@ async fn a_later_page_has_the_remaining_time_of_a_holder_that_changed_its_lease(
     moved.extend(LONG * 10).await.unwrap();
     cluster.ctl(&["lease", "revoke", &format!("{old_lease:x}")]);
 
-    let page = observer.scan("", cursor.as_ref()).await.unwrap();
+    let page = observer
+        .scan(CallContext::NORMAL, "", cursor.as_ref())
+        .await
+        .unwrap();
     let [status] = &page.entries[..] else {
         panic!("{page:?}")
     };

@@ -1,7 +1,7 @@
 //! A key on a lease that its client does not know, as after a move whose reply was lost.
 
 use leasehold::backend::{
-    Attempt, Backend, ClientId, Mode, Name, Owner, Request, Ttl, Wait,
+    Attempt, Backend, CallContext, ClientId, Mode, Name, Owner, Request, Ttl, Wait,
     etcd::{Config, Etcd},
 };
 use leasehold_core::Label;
@@ -20,12 +20,15 @@ async fn a_waiter_whose_key_is_on_an_unknown_lease_starts_over() {
     let name = Name::new("a").unwrap();
     let mut request = Request::new(name.clone(), owner(1), Mode::Exclusive, Ttl::DEFAULT);
     request.wait = Some(Wait::new(1, None, LONG));
-    other.acquire(&request).await.unwrap();
+    other.acquire(CallContext::NORMAL, &request).await.unwrap();
 
-    let attempt = store.acquire(&request).await;
+    let attempt = store.acquire(CallContext::NORMAL, &request).await;
     std::assert_matches!(attempt, Ok(Attempt::Ended));
-    store.release(&name, &request.owner, None).await.unwrap();
+    store
+        .release(CallContext::NORMAL, &name, &request.owner, None)
+        .await
+        .unwrap();
     request.owner = owner(2);
-    let attempt = store.acquire(&request).await;
+    let attempt = store.acquire(CallContext::NORMAL, &request).await;
     std::assert_matches!(attempt, Ok(Attempt::Granted(_)));
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use leasehold::{
     Guard, Lock,
     backend::{
-        Attempt, Backend, ClientId, Mode, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
-        Wait,
+        Attempt, Backend, CallContext, ClientId, Mode, Name, Owner, Released, Renewal, Renewed,
+        Request, Ttl, Wait,
         etcd::{Config, Etcd},
     },
 };
@@ -118,22 +118,34 @@ async fn another_owner_of_the_same_key_neither_shares_nor_ends_the_hold() {
     let holder = new(2).with_key_of(&earlier);
     let request =
         |owner: &Owner| Request::new(name.clone(), owner.clone(), Mode::Read, Ttl::DEFAULT);
-    let Ok(Attempt::Granted(grant)) = store.acquire(&request(&holder)).await else {
+    let Ok(Attempt::Granted(grant)) = store.acquire(CallContext::NORMAL, &request(&holder)).await
+    else {
         panic!("the name is free");
     };
 
-    let released = store.release(&name, &earlier, None).await.unwrap();
+    let released = store
+        .release(CallContext::NORMAL, &name, &earlier, None)
+        .await
+        .unwrap();
     assert_eq!(released, Released::NotOurs);
-    assert!(!store.force_release(&name, earlier.as_str()).await.unwrap());
+    assert!(
+        !store
+            .force_release(CallContext::NORMAL, &name, earlier.as_str())
+            .await
+            .unwrap()
+    );
     let mut rival = request(&earlier);
-    store.acquire(&rival).await.unwrap_err();
+    store
+        .acquire(CallContext::NORMAL, &rival)
+        .await
+        .unwrap_err();
     rival.wait = Some(Wait::new(1, None, LONG));
-    let attempt = store.acquire(&rival).await;
+    let attempt = store.acquire(CallContext::NORMAL, &rival).await;
     std::assert_matches!(attempt, Ok(Attempt::Ended));
 
     let renewal = |owner| Renewal::new(name.clone(), owner, Mode::Read, grant.token, Ttl::DEFAULT);
     let renewed = store
-        .renew(&[renewal(earlier), renewal(holder)])
+        .renew(CallContext::NORMAL, &[renewal(earlier), renewal(holder)])
         .await
         .answers;
     assert!(

@@ -8,7 +8,7 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Backend, ClientId, Mode, Name, Owner, Request, Ttl,
+        Backend, CallContext, ClientId, Mode, Name, Owner, Request, Ttl,
         etcd::{Config, Etcd},
     },
 };
@@ -183,7 +183,7 @@ async fn a_call_that_times_out_in_the_queue_for_leases_sends_nothing() {
     let delay = filter.delay("LeaseGrant");
     let acquire = |number| {
         let (store, request) = (Arc::clone(&store), request(number));
-        async move { store.acquire(&request).await }
+        async move { store.acquire(CallContext::NORMAL, &request).await }
     };
     let _callers: JoinSet<_> = (1..200).map(acquire).collect();
     let is_full = async || delay.in_flight() >= LEASE_REQUESTS / 2;
@@ -192,13 +192,16 @@ async fn a_call_that_times_out_in_the_queue_for_leases_sends_nothing() {
     let late = request(200);
     // The attempt has joined the queue by the time that a later request is answered.
     tokio::select! { biased;
-        attempt = store.acquire(&late) => panic!("it has not waited: {attempt:?}"),
-        status = store.inspect(&late.name) => drop(status.unwrap()),
+        attempt = store.acquire(CallContext::NORMAL, &late) => panic!("it has not waited: {attempt:?}"),
+        status = store.inspect(CallContext::NORMAL, &late.name) => drop(status.unwrap()),
     }
     let before = filter.calls("Txn");
     // The entry's task notices that before the withdrawal arrives.
     tokio::task::yield_now().await;
-    let withdrawal = timeout(SOON, store.release(&late.name, &late.owner, None));
+    let withdrawal = timeout(
+        SOON,
+        store.release(CallContext::NORMAL, &late.name, &late.owner, None),
+    );
     withdrawal.await.unwrap().unwrap();
     assert_eq!(filter.calls("Txn"), before);
 }

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     backend::{
-        AnyBackend, Backend, ClientId, Events, Failure, Mode, Released, Renewed, Request, Sent, Ttl,
+        Backend, CallContext, ClientHandle, ClientId, Events, Failure, Mode, Released, Renewed,
+        Request, Sent, Ttl,
     },
     random::Random,
 };
@@ -123,7 +124,7 @@ pub(super) async fn sparse_list(site: &Site) {
     for at in 0..260 {
         let it = lease(&id, &format!("{prefix}-{at}"), Mode::Exclusive);
         let request = Request::new(it.name, it.owner, it.mode, Ttl::MIN);
-        let _ = site.rival.acquire(&request).await;
+        let _ = site.rival.acquire(CallContext::NORMAL, &request).await;
     }
     let last = take(&site.rival, &id, &format!("{prefix}-z"), Mode::Exclusive).await;
     site.until_empty(&format!("{prefix}-259")).await;
@@ -137,12 +138,18 @@ pub(super) async fn one_name(site: &Site) {
     for holder in 0..4 {
         let mut all = [(); 4].map(|()| lease(&id, &name, Mode::Exclusive));
         all[holder] = take(store, &id, &name, Mode::Exclusive).await;
-        for (at, answer) in store.renew(&all).await.answers.into_iter().enumerate() {
+        for (at, answer) in store
+            .renew(CallContext::NORMAL, &all)
+            .await
+            .answers
+            .into_iter()
+            .enumerate()
+        {
             let is_wrong = |it| matches!(it, Renewed::Renewed(_)) != (at == holder);
             assert!(!answer.is_ok_and(is_wrong), "{name}: renewal {at}");
         }
         let release = async |at: usize| {
-            let send = || store.release(&all[at].name, &all[at].owner, None);
+            let send = || store.release(CallContext::NORMAL, &all[at].name, &all[at].owner, None);
             match send().await {
                 Ok(it) => assert_eq!(it == Released::Released, at == holder, "{name}: {at}"),
                 Err(_) => _ = retry(&name, send).await,
@@ -155,7 +162,7 @@ pub(super) async fn one_name(site: &Site) {
 struct Batch {
     site: Site,
     proxies: Vec<Proxy>,
-    store: AnyBackend,
+    store: Arc<dyn Backend>,
     _events: Events,
     prefix: String,
     items: Vec<Item>,
@@ -168,10 +175,16 @@ impl Batch {
     async fn new(site: Site, plan: &[(Call, Before)], case: &str) -> Self {
         let (proxies, url) = site.proxies(TTL).await;
         let (store, id) = (backend(&url).await, ClientId::new(Random::system().bits()));
-        let (_events, prefix, dice) = (store.attach(&id), unique(case), Dice::new(1));
+        let (_events, prefix, dice) = (
+            store.attach(ClientHandle::new(id.clone())).events,
+            unique(case),
+            Dice::new(1),
+        );
         // Subscriptions and prepared statements are not steps of a call.
         let warm_up = take(&store, &id, &unique("warm-up"), Mode::Exclusive).await;
-        let _ = store.release(&warm_up.name, &warm_up.owner, None).await;
+        let _ = store
+            .release(CallContext::NORMAL, &warm_up.name, &warm_up.owner, None)
+            .await;
         let items = plan.iter().enumerate().map(|(at, &(call, before))| {
             let mode = match call {
                 Take | Renew | Release if at > 0 => any_mode(&site.witness, &dice),
@@ -234,7 +247,7 @@ impl Batch {
                     return item.send(store).await;
                 };
                 let answers = renewed
-                    .get_or_init(async || store.renew(&renewals).await.answers)
+                    .get_or_init(async || store.renew(CallContext::NORMAL, &renewals).await.answers)
                     .await;
                 answers[at].clone().map(|it| item.renewed(it))
             }))
@@ -291,7 +304,7 @@ impl Batch {
         for (item, answer) in Vec::from_iter(acquires) {
             let owner = &item.lease.owner;
             for name in item.names() {
-                let release = || self.store.release(&name, owner, None);
+                let release = || self.store.release(CallContext::NORMAL, &name, owner, None);
                 // Like a client, this withdraws nothing that was refused or not sent.
                 let mut is_clean = matches!(
                     answer.as_ref().map_err(Failure::sent),
@@ -300,7 +313,7 @@ impl Batch {
                 if let Some(mut step) = cleanup_step.filter(|_| answer.is_err() && !is_clean) {
                     // HTTP/2 control frames shift the count: skip the handshake, repeat each step.
                     if self.site.url.starts_with("etcd") {
-                        retry("ping", || self.store.ping()).await;
+                        retry("ping", || self.store.ping(CallContext::NORMAL)).await;
                         step /= 3;
                     }
                     self.proxies

@@ -1,11 +1,11 @@
 //! The calls of a store, without a client whose retries would hide a wrong answer.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     backend::{
-        AnyBackend, Attempt, Backend, Capabilities, ClientId, Failure, FencingToken, Mode, Name,
-        Owner, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
+        Attempt, Backend, CallContext, Capabilities, ClientHandle, ClientId, Failure, FencingToken,
+        Mode, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
     },
     random::Random,
 };
@@ -91,12 +91,22 @@ pub(super) fn lease(client: &ClientId, name: &str, mode: Mode) -> Renewal {
     Renewal::new(name, owner, mode, token, Ttl::clamped(TTL))
 }
 
-pub(super) async fn take(store: &AnyBackend, client: &ClientId, name: &str, mode: Mode) -> Renewal {
+pub(super) async fn take(
+    store: &Arc<dyn Backend>,
+    client: &ClientId,
+    name: &str,
+    mode: Mode,
+) -> Renewal {
     let attempt = || async {
         let mut it = lease(client, name, mode);
-        let answer = store.acquire(&request(&it, &it.name)).await;
+        let answer = store
+            .acquire(CallContext::NORMAL, &request(&it, &it.name))
+            .await;
         let Ok(Attempt::Granted(grant)) = answer else {
-            retry(name, || store.release(&it.name, &it.owner, None)).await;
+            retry(name, || {
+                store.release(CallContext::NORMAL, &it.name, &it.owner, None)
+            })
+            .await;
             return Err(answer);
         };
         it.token = grant.token;
@@ -111,10 +121,13 @@ fn request(lease: &Renewal, name: &Name) -> Request {
 
 impl Item {
     /// Does the rival's part of [`Before`].
-    pub(super) async fn lose(mut self, rival: AnyBackend) -> Self {
+    pub(super) async fn lose(mut self, rival: Arc<dyn Backend>) -> Self {
         let Renewal { name, owner, .. } = &self.lease;
         if matches!(self.before, Gone | Taken) {
-            retry("force", || rival.force_release(name, owner.as_str())).await;
+            retry("force", || {
+                rival.force_release(CallContext::NORMAL, name, owner.as_str())
+            })
+            .await;
         }
         if matches!(self.before, Busy | Taken) {
             let lease = take(&rival, &ClientId::new(1), name.as_str(), Mode::Exclusive).await;
@@ -130,39 +143,58 @@ impl Item {
         free.into_iter().chain([name]).collect()
     }
 
-    pub(super) async fn send(self, store: AnyBackend) -> Result<Answer, Failure> {
+    pub(super) async fn send(self, store: Arc<dyn Backend>) -> Result<Answer, Failure> {
         let lease @ Renewal { name, owner, .. } = &self.lease;
         let mut requests = Vec::from_iter(self.names().iter().map(|it| request(lease, it)));
         requests[0].wait = (self.call == Queue).then(|| Wait::new(1, None, TTL));
         let min_hold = (self.call == ReleaseEarly).then_some(TTL);
         Ok(match self.call {
-            Take | Queue => match store.acquire(&requests[0]).await? {
+            Take | Queue => match store.acquire(CallContext::NORMAL, &requests[0]).await? {
                 Attempt::Granted(it) => Answer::Holds(it.token, it.first.get()),
                 Attempt::Queued(_) => Answer::Waits,
+                Attempt::InGrace { .. } => return Err(Failure::unavailable("in grace")),
                 // Redlock's second round timed out. It withdraws its votes, and a client retries.
                 Attempt::Undecided(_) if self.before == Free => {
                     return Err(Failure::unavailable("undecided"));
                 }
                 _ => Answer::NotHeld,
             },
-            TakeAll => match store.acquire_all(&requests).await?.granted() {
-                Some(all) => Answer::Holds(all[1].token, all[1].first.get()),
-                None => Answer::NotHeld,
+            TakeAll => match store.acquire_all(CallContext::NORMAL, &requests).await? {
+                MultiAttempt::Granted(all) => Answer::Holds(all[1].token, all[1].first.get()),
+                MultiAttempt::Busy(_) => Answer::NotHeld,
+                MultiAttempt::InGrace { .. } => return Err(Failure::unavailable("in grace")),
             },
             Renew => unreachable!("renewals are sent together"),
-            Downgrade => self.renewed(store.downgrade(lease).await?),
-            Annotate => self.renewed(store.annotate(lease, Some("note")).await?),
-            Detach => self.renewed(store.detach(lease).await?),
-            Release | ReleaseEarly => match store.release(name, owner, min_hold).await? {
+            Downgrade => self.renewed(store.downgrade(CallContext::NORMAL, lease).await?),
+            Annotate => self.renewed(
+                store
+                    .annotate(CallContext::NORMAL, lease, Some("note"))
+                    .await?,
+            ),
+            Detach => self.renewed(store.detach(CallContext::NORMAL, lease).await?),
+            Release | ReleaseEarly => match store
+                .release(CallContext::NORMAL, name, owner, min_hold)
+                .await?
+            {
                 Released::Released => Answer::Ended,
                 Released::Kept => Answer::Kept,
                 Released::NotOurs => Answer::NotHeld,
             },
-            Force if store.force_release(name, owner.as_str()).await? => Answer::Ended,
+            Force
+                if store
+                    .force_release(CallContext::NORMAL, name, owner.as_str())
+                    .await? =>
+            {
+                Answer::Ended
+            }
             Force => Answer::NotHeld,
             Inspect => {
-                let attach = async { store.attach(&ClientId::new(Random::system().bits())) };
-                let (status, _) = tokio::join!(store.inspect(name), attach);
+                let attach = async {
+                    store
+                        .attach(ClientHandle::new(ClientId::new(Random::system().bits())))
+                        .events
+                };
+                let (status, _) = tokio::join!(store.inspect(CallContext::NORMAL, name), attach);
                 match status?.holders.pop().map(|it| (it.token, it.remaining)) {
                     Some((Some(_), Some(_))) => Answer::Holds(lease.token, Duration::ZERO),
                     _ => Answer::NotHeld,

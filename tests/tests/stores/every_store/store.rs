@@ -11,7 +11,7 @@ use std::{
 
 use leasehold::{
     Client, Guard, Status,
-    backend::{AnyBackend, Backend, ClientId, Holder},
+    backend::{self, Backend, ClientHandle, ClientId, Holder},
 };
 use leasehold_testkit::{deployments::Kind, proxy::Proxy};
 use leasehold_tests::{is_deep, topology::shared};
@@ -111,7 +111,10 @@ impl Store {
                 store: Arc::new(self),
                 url,
             };
-            let _events = site.rival.attach(&ClientId::new(1));
+            let _events = site
+                .rival
+                .attach(ClientHandle::new(ClientId::new(1)))
+                .events;
             let (mut cases, mut failed) = (JoinSet::new(), 0);
             spawn(&site, &mut cases);
             while let Some(case) = cases.join_next().await {
@@ -128,7 +131,7 @@ pub(super) struct Site {
     /// Without a proxy.
     pub(super) url: String,
     pub(super) witness: Client,
-    pub(super) rival: AnyBackend,
+    pub(super) rival: Arc<dyn Backend>,
 }
 
 impl Site {
@@ -250,9 +253,9 @@ pub(super) async fn connect(url: &str, call_timeout: Duration) -> Client {
 }
 
 /// The store without a client, with its default timeouts.
-pub(super) async fn backend(url: &str) -> AnyBackend {
+pub(super) async fn backend(url: &str) -> Arc<dyn Backend> {
     let _turn = turn(url).await;
-    retry(url, || AnyBackend::connect(url)).await
+    retry(url, || backend::connect(url)).await
 }
 
 /// Connecting to a bucket writes to one object, and SeaweedFS delays each concurrent write by 1 s.

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     Client, ErrorKind, Guard, Mode, Result,
     backend::{
+        CallContext,
         mysql::{self, Mysql},
         postgres::{self, Postgres},
         register::{Change, Register, Written},
@@ -196,7 +197,12 @@ async fn conflicting_batch(url: String) {
         for stale in 0..2 {
             let (keys, mut seen) = (["a", "b"].map(unique), Vec::new());
             for key in &keys {
-                seen.push(retry(key, || table.open(key)).await.unwrap().version);
+                seen.push(
+                    retry(key, || table.open(CallContext::NORMAL, key))
+                        .await
+                        .unwrap()
+                        .version,
+                );
             }
             seen[stale] ^= 1;
             let changes = [0, 1].map(|at| Change {
@@ -207,8 +213,14 @@ async fn conflicting_batch(url: String) {
                 last_token: 1,
                 notifications: &[],
             });
-            assert_eq!(table.write(&changes).await.unwrap(), Written::Changed);
-            let other = table.read(&keys[1 - stale]).await.unwrap();
+            assert_eq!(
+                table.write(CallContext::NORMAL, &changes).await.unwrap(),
+                Written::Changed
+            );
+            let other = table
+                .read(CallContext::NORMAL, &keys[1 - stale])
+                .await
+                .unwrap();
             assert_eq!(other.unwrap().text, "");
         }
     }

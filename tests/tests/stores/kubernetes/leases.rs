@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::{
     Client, ErrorKind, Loss,
     backend::{
+        CallContext,
         kubernetes::{Config, Kubernetes},
         register::{Register, SweepRange},
     },
@@ -86,7 +87,15 @@ async fn edits_of_other_programs_survive_and_are_no_heartbeat() {
     });
     namespace.send("PATCH", "job", &json!({ "metadata": theirs }));
     let observer = store(&namespace, |it| it).await;
-    let age = async || observer.register().read("job").await.unwrap().unwrap().age;
+    let age = async || {
+        observer
+            .register()
+            .read(CallContext::NORMAL, "job")
+            .await
+            .unwrap()
+            .unwrap()
+            .age
+    };
     assert!(age().await > Some(HOUR));
 
     guard.extend(HOUR).await.unwrap();
@@ -155,7 +164,10 @@ async fn the_sweep_deletes_only_its_own_long_unused_leases() {
         backdate(&namespace, name);
     }
     let sweeper = store(&namespace, |it| it).await;
-    let stale = sweeper.register().stale_keys(&SweepRange::default()).await;
+    let stale = sweeper
+        .register()
+        .stale_keys(CallContext::NORMAL, &SweepRange::default())
+        .await;
     assert_eq!(stale.unwrap().0, ["held"]);
     assert_eq!(namespace.names(), all[..5]);
     assert!(namespace.lease("finalized")["metadata"]["deletionTimestamp"].is_null());

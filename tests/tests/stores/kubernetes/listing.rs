@@ -1,6 +1,6 @@
 //! What a listing costs, and one that outlasts the history of the API server's etcd.
 
-use leasehold::backend::{AnyBackend, Backend};
+use leasehold::backend::{self, Backend, CallContext};
 use serde_json::json;
 
 use super::{mock::Mock, *};
@@ -81,8 +81,11 @@ async fn a_listing_continues_after_its_token_has_expired() {
         server.admin("POST", &path, &lease);
     }
     let url = server.url_at(server.address(), &namespace);
-    let store = retry("connect", || AnyBackend::connect(&url)).await;
-    let mut step = retry("the first page", || store.scan("", None)).await;
+    let store = retry("connect", || backend::connect(&url)).await;
+    let mut step = retry("the first page", || {
+        store.scan(CallContext::NORMAL, "", None)
+    })
+    .await;
     let mut count = step.entries.len();
     assert!(count < 300);
 
@@ -92,7 +95,10 @@ async fn a_listing_continues_after_its_token_has_expired() {
     // Its cache would still have the snapshot.
     server.restart();
     while let Some(cursor) = step.next {
-        step = retry("the next page", || store.scan("", Some(&cursor))).await;
+        step = retry("the next page", || {
+            store.scan(CallContext::NORMAL, "", Some(&cursor))
+        })
+        .await;
         count += step.entries.len();
     }
     assert_eq!(count, 300);

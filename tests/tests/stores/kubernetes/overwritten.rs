@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Attempt, Backend, ClientId, Name, Owner, Renewal, Renewed, Request, kubernetes::Kubernetes,
+        Attempt, Backend, CallContext, ClientId, Name, Owner, Renewal, Renewed, Request,
+        kubernetes::Kubernetes,
     },
     clock::Clock,
 };
@@ -47,7 +48,10 @@ fn request(number: u128, mode: Mode, label: &str) -> Request {
 }
 
 async fn attempt(store: &Kubernetes, number: u128, mode: Mode) -> Attempt {
-    store.acquire(&request(number, mode, "")).await.unwrap()
+    store
+        .acquire(CallContext::NORMAL, &request(number, mode, ""))
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,9 +109,11 @@ async fn a_restored_lease_passes_no_old_token_to_a_reader() {
     for (force, restores_managers) in [(false, false), (true, false), (true, true)] {
         let namespace = Namespace::new();
         let (old, first) = (store(&namespace, |it| it).await, request(1, Mode::Read, ""));
-        old.acquire(&first).await.unwrap();
+        old.acquire(CallContext::NORMAL, &first).await.unwrap();
         let backup = namespace.lease("job");
-        old.release(&first.name, &first.owner, None).await.unwrap();
+        old.release(CallContext::NORMAL, &first.name, &first.owner, None)
+            .await
+            .unwrap();
         let writer = cycle(&namespace.client().await.lock("job")).await;
         replace(&namespace, backup.clone(), force);
         if restores_managers {
@@ -125,7 +131,7 @@ async fn a_restored_lease_passes_no_old_token_to_a_reader() {
             matches!(early, Attempt::Busy(_)),
             "{early:?} after {writer}"
         );
-        new.force_release(&first.name, first.owner.as_str())
+        new.force_release(CallContext::NORMAL, &first.name, first.owner.as_str())
             .await
             .unwrap();
         let late = attempt(&new, 2, Mode::Read).await;
@@ -159,7 +165,9 @@ async fn a_full_lease_refuses_readers_and_still_renews_and_queues_a_writer() {
             request(number, Mode::Read, &label),
         );
         attempts.spawn(async move {
-            let Attempt::Granted(grant) = store.acquire(&reader).await.unwrap() else {
+            let Attempt::Granted(grant) =
+                store.acquire(CallContext::NORMAL, &reader).await.unwrap()
+            else {
                 return None;
             };
             Some(Renewal::new(
@@ -173,26 +181,29 @@ async fn a_full_lease_refuses_readers_and_still_renews_and_queues_a_writer() {
     }
     let held: Vec<Renewal> = attempts.join_all().await.into_iter().flatten().collect();
     assert!((150..200).contains(&held.len()), "{}", held.len());
-    let renewed = store.renew(&held[..1]).await.answers;
+    let renewed = store.renew(CallContext::NORMAL, &held[..1]).await.answers;
     assert!(
         matches!(renewed[..], [Ok(Renewed::Renewed(_))]),
         "{renewed:?}"
     );
     let mut writer = request(400, Mode::Exclusive, &label);
     writer.wait = Some(Wait::new(0, None, HOUR));
-    std::assert_matches!(store.acquire(&writer).await, Ok(Attempt::Queued(_)));
+    std::assert_matches!(
+        store.acquire(CallContext::NORMAL, &writer).await,
+        Ok(Attempt::Queued(_))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_minimum_hold_admits_readers_under_a_new_token() {
     let namespace = Namespace::new();
     let (old, first) = (store(&namespace, |it| it).await, request(1, Mode::Read, ""));
-    old.acquire(&first).await.unwrap();
-    old.release(&first.name, &first.owner, Some(HOUR))
+    old.acquire(CallContext::NORMAL, &first).await.unwrap();
+    old.release(CallContext::NORMAL, &first.name, &first.owner, Some(HOUR))
         .await
         .unwrap();
     let backup = namespace.lease("job");
-    old.force_release(&first.name, first.owner.as_str())
+    old.force_release(CallContext::NORMAL, &first.name, first.owner.as_str())
         .await
         .unwrap();
     let writer = cycle(&namespace.client().await.lock("job")).await;
@@ -200,8 +211,11 @@ async fn a_restored_minimum_hold_admits_readers_under_a_new_token() {
     // These writes remove the signs of the restore from `managedFields`.
     let mut waiter = request(2, Mode::Exclusive, "");
     waiter.wait = Some(Wait::new(0, None, HOUR));
-    std::assert_matches!(old.acquire(&waiter).await, Ok(Attempt::Queued(_)));
-    old.release(&waiter.name, &waiter.owner, None)
+    std::assert_matches!(
+        old.acquire(CallContext::NORMAL, &waiter).await,
+        Ok(Attempt::Queued(_))
+    );
+    old.release(CallContext::NORMAL, &waiter.name, &waiter.owner, None)
         .await
         .unwrap();
     let reader = attempt(&store(&namespace, |it| it).await, 3, Mode::Read).await;

@@ -2,7 +2,7 @@
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Attempt, Backend, Mode, Released, Wait},
+    backend::{Attempt, Backend, CallContext, Mode, Released, Wait},
 };
 use leasehold_testkit::{scan_all, servers::RedisServer};
 
@@ -38,17 +38,21 @@ async fn b17_the_documented_rights_are_enough() {
         holder.assert_renews(&lease).await;
         assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
         waiter.next_grant().await;
-        let status = holder.redis.inspect(&name("a")).await.unwrap();
+        let status = holder
+            .redis
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .unwrap();
         assert_eq!(status.holders[0].value, waiting.owner.as_str());
         assert_eq!(scan_all(&holder.redis, "").await.unwrap().len(), 1);
         assert!(
             holder
                 .redis
-                .force_release(&name("a"), waiting.owner.as_str())
+                .force_release(CallContext::NORMAL, &name("a"), waiting.owner.as_str())
                 .await
                 .unwrap()
         );
-        holder.redis.ping().await.unwrap();
+        holder.redis.ping(CallContext::NORMAL).await.unwrap();
     }
     assert_eq!(server.cli(&["ACL", "LOG"]), "", "nothing was denied");
 }
@@ -136,7 +140,11 @@ async fn b17_rights_lost_on_the_way_are_denied() {
             .is_err_and(|failure| failure.kind() == ErrorKind::Denied)
     };
     let _ = until(
-        async || peer.redis.acquire(&peer.request("a")).await,
+        async || {
+            peer.redis
+                .acquire(CallContext::NORMAL, &peer.request("a"))
+                .await
+        },
         denied,
     )
     .await;

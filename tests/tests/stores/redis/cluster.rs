@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use leasehold::{
     ErrorKind,
-    backend::{Backend, ClientId, Event, Released, Renewed, Sent},
+    backend::{Backend, ClientHandle, ClientId, Event, Released, Renewed, Sent},
 };
 use leasehold_testkit::{
     scan_all,
@@ -117,7 +117,10 @@ async fn b20_a_late_renewal_from_a_replaced_primary_does_not_count() {
     let (former, successor) = (cluster.server(0), cluster.server(1));
     let holder = Peer::join(&cluster.url()).await;
     let lease = holder.take("a").await;
-    let mut events = holder.redis.attach(&ClientId::new(1));
+    let mut events = holder
+        .redis
+        .attach(ClientHandle::new(ClientId::new(1)))
+        .events;
     former.pause();
     let fail_over = async {
         successor.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]);

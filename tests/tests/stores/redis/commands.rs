@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{
     Error, ErrorKind,
-    backend::{Backend, health::Verdict, redis::scripts},
+    backend::{Backend, CallContext, health::Verdict, redis::scripts},
 };
 use leasehold_testkit::{
     UnlessBusy, scan_all,
@@ -50,12 +50,20 @@ async fn check_row(command: &str, protocol: &str) {
             peer.take("a").await;
             let (_, queued) = peer.queue("a").await;
             assert!(queued.change_in <= Duration::from_millis(100), "{queued:?}");
-            let findings = peer.redis.diagnose().await.unwrap();
+            let findings = peer.redis.diagnose(CallContext::NORMAL).await.unwrap();
             let rights = findings.iter().find(|it| it.topic == "rights").unwrap();
             assert_eq!(rights.verdict, Verdict::Risk);
             assert!(rights.seen.contains(command), "{rights:?}");
         }
-        "ping" => assert_names(&peer.redis.ping().await.unwrap_err().into(), command),
+        "ping" => assert_names(
+            &peer
+                .redis
+                .ping(CallContext::NORMAL)
+                .await
+                .unwrap_err()
+                .into(),
+            command,
+        ),
         "scan" => assert_names(
             &scan_all(&peer.redis, "").await.unwrap_err().into(),
             command,
@@ -76,7 +84,7 @@ async fn check_row(command: &str, protocol: &str) {
             let url = url.replace("redis:", "redis-cluster:").replace("/3", "");
             assert_names(&patient().connect(&url).await.unwrap_err(), command);
         }
-        _ => drop(peer.redis.diagnose().await.unwrap()),
+        _ => drop(peer.redis.diagnose(CallContext::NORMAL).await.unwrap()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::backend::{
-    Attempt, Backend, Failure, Mode, Released, Renewal, Renewed, Request, Ttl,
+    Attempt, Backend, CallContext, Failure, Mode, Released, Renewal, Renewed, Request, Ttl,
     redis::{Keys, Prefix},
 };
 use leasehold_testkit::servers::RedisServer;
@@ -34,7 +34,15 @@ async fn renewal_cost(
 ) -> u64 {
     // A batch times out after 1.5 s, which a busy machine can exceed. Retry as the driver does.
     let (before, answers) = until(
-        async || (count(), peer.redis.renew(renewals).await.answers),
+        async || {
+            (
+                count(),
+                peer.redis
+                    .renew(CallContext::NORMAL, renewals)
+                    .await
+                    .answers,
+            )
+        },
         |(_, answers)| {
             !answers
                 .iter()
@@ -94,7 +102,11 @@ async fn of_a_long_queue_the_first_hundred_are_listed_and_the_others_counted() {
     for _ in 0..149 {
         peer.queue("a").await;
     }
-    let status = peer.redis.inspect(&first.name).await.unwrap();
+    let status = peer
+        .redis
+        .inspect(CallContext::NORMAL, &first.name)
+        .await
+        .unwrap();
     assert_eq!((status.waiters.len(), status.waiting()), (100, 150));
     assert_eq!(status.waiters[0].value, first.owner.as_str());
 }
@@ -113,7 +125,11 @@ async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
     let requests: Vec<Request> = (0..LEASES).map(request).collect();
     let mut renewals = Vec::new();
     for some in requests.chunks(250) {
-        let grants = peer.redis.acquire_all(some).await.unwrap();
+        let grants = peer
+            .redis
+            .acquire_all(CallContext::NORMAL, some)
+            .await
+            .unwrap();
         let grants = grants.granted().unwrap();
         renewals.extend(some.iter().cloned().zip(grants).map(|it| renewal(&it)));
     }

@@ -36,7 +36,7 @@ fn follows(server: &RedisServer) -> Option<bool> {
     is_current.then(|| fields[2] == "1")
 }
 
-async fn until_restored(client: &Client, guard: &Guard) {
+pub(super) async fn until_restored(client: &Client, guard: &Guard) {
     until("the lock is restored", async || {
         guard.check().unwrap();
         let status = client.inspect(guard.name().as_str()).await;
@@ -47,7 +47,7 @@ async fn until_restored(client: &Client, guard: &Guard) {
     .await;
 }
 
-fn due_a_minute_ago() -> Cron {
+pub(super) fn due_a_minute_ago() -> Cron {
     let minutes = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap()

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     ErrorKind, Mode,
     backend::{
-        Attempt, Backend, Released, Renewed, Sent, Wait,
+        Attempt, Backend, CallContext, Released, Renewed, Sent, Wait,
         redis::{Config, scripts},
     },
 };
@@ -44,7 +44,12 @@ async fn b14_a_forgotten_script_is_sent_again() {
     peer.queue("a").await;
     flush();
     assert_eq!(
-        peer.redis.inspect(&name("a")).await.unwrap().waiters.len(),
+        peer.redis
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .unwrap()
+            .waiters
+            .len(),
         1
     );
     flush();
@@ -53,7 +58,7 @@ async fn b14_a_forgotten_script_is_sent_again() {
     assert!(
         !peer
             .redis
-            .force_release(&name("a"), "nobody")
+            .force_release(CallContext::NORMAL, &name("a"), "nobody")
             .await
             .unwrap()
     );
@@ -300,7 +305,11 @@ async fn b25_a_dropped_call_leaves_its_answer_to_nobody() {
             let both = async { tokio::join!(peer.try_ask(&dropped), peer.try_ask(&queued)) };
             let _ = tokio::time::timeout(limit, both).await;
             let lease = peer.take("a").await;
-            let status = peer.redis.inspect(&name("a")).await.unwrap();
+            let status = peer
+                .redis
+                .inspect(CallContext::NORMAL, &name("a"))
+                .await
+                .unwrap();
             assert_eq!(status.holders[0].token, Some(lease.1.token));
             for request in [&dropped, &queued] {
                 peer.release(request).await.unwrap();

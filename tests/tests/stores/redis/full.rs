@@ -2,7 +2,7 @@
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Event, Mode, Released, Renewed, Sent, Wait},
+    backend::{Attempt, Backend, CallContext, Event, Mode, Released, Renewed, Sent, Wait},
 };
 use leasehold_testkit::servers::RedisServer;
 
@@ -111,20 +111,32 @@ async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
     fill(&server);
     let renewed = |answer| matches!(answer, Ok(Renewed::Renewed(_)));
     assert!(renewed(
-        peer.redis.annotate(&renewal(&down), Some("note")).await
+        peer.redis
+            .annotate(CallContext::NORMAL, &renewal(&down), Some("note"))
+            .await
     ));
-    assert!(renewed(peer.redis.downgrade(&renewal(&down)).await));
+    assert!(renewed(
+        peer.redis
+            .downgrade(CallContext::NORMAL, &renewal(&down))
+            .await
+    ));
     reader.next_grant().await;
     assert_eq!(peer.release(&down.0).await.unwrap(), Released::Released);
     let (name, owner) = (&kept.0.name, &kept.0.owner);
-    let release = peer.redis.release(name, owner, Some(LONG)).await;
+    let release = peer
+        .redis
+        .release(CallContext::NORMAL, name, owner, Some(LONG))
+        .await;
     assert_eq!(release.unwrap(), Released::Kept);
     let force = peer
         .redis
-        .force_release(&seen.0.name, seen.0.owner.as_str())
+        .force_release(CallContext::NORMAL, &seen.0.name, seen.0.owner.as_str())
         .await;
     assert!(force.unwrap());
-    let failure = peer.redis.acquire_all(&[peer.request("m")]).await;
+    let failure = peer
+        .redis
+        .acquire_all(CallContext::NORMAL, &[peer.request("m")])
+        .await;
     assert_eq!(failure.unwrap_err().sent(), Sent::No);
 }
 
@@ -133,7 +145,11 @@ async fn a_full_server_refuses_several_locks_with_the_reason_and_takes_none() {
     let (server, peer) = Peer::start().await;
     fill(&server);
     let both = [peer.request("b"), peer.request("c")];
-    let failure = peer.redis.acquire_all(&both).await.unwrap_err();
+    let failure = peer
+        .redis
+        .acquire_all(CallContext::NORMAL, &both)
+        .await
+        .unwrap_err();
     assert!(failure.message().contains("memory"), "{failure}");
     assert_eq!(server.cli(&["KEYS", "*"]), "lock:{3560}~fence:epoch");
 }

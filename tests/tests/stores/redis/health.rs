@@ -9,7 +9,7 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Backend,
+        Backend, CallContext,
         health::Verdict,
         redis::{Config, Redis},
     },
@@ -56,7 +56,7 @@ async fn clocks_that_are_apart_are_found() {
 
 async fn verdict_on(topic: &str, url: &str) -> Verdict {
     let redis = retry("connect", || Redis::connect(Config::from_url(url).unwrap())).await;
-    let findings = redis.diagnose().await.unwrap();
+    let findings = redis.diagnose(CallContext::NORMAL).await.unwrap();
     let about = findings.iter().find(|it| it.topic == topic);
     about.unwrap_or_else(|| panic!("{findings:?}")).verdict
 }

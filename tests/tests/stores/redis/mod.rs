@@ -27,3 +27,4 @@ mod sentinel;
 mod strangers;
 mod tls;
 mod together;
+mod wrapped;

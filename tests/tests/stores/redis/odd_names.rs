@@ -1,6 +1,6 @@
 //! Names and labels that look like the forms they are stored in.
 
-use leasehold::backend::{Attempt, Backend, Event, Mode, Owner, Released};
+use leasehold::backend::{Attempt, Backend, CallContext, Event, Mode, Owner, Released};
 use leasehold_core::Label;
 use leasehold_testkit::{scan_all, servers::RedisServer};
 
@@ -36,7 +36,11 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
         &Label::new(LABEL).unwrap(),
     );
     std::assert_matches!(waiter.ask(&waiting).await, Attempt::Queued(_));
-    let status = holder.redis.inspect(&name(text)).await.unwrap();
+    let status = holder
+        .redis
+        .inspect(CallContext::NORMAL, &name(text))
+        .await
+        .unwrap();
     assert_eq!(status.waiters.len(), 1, "{text}");
     assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
     let event = waiter.next_grant().await;
@@ -56,7 +60,7 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
     );
     let force = holder
         .redis
-        .force_release(&name(text), owner.as_str())
+        .force_release(CallContext::NORMAL, &name(text), owner.as_str())
         .await;
     assert!(force.unwrap(), "{text}");
     waiter

@@ -5,8 +5,8 @@ use std::{fmt::Debug, net::SocketAddr, time::Duration};
 use leasehold::{
     ErrorKind,
     backend::{
-        Attempt, Backend, ClientId, Event, Events, Failure, Grant, Mode, Name, Owner, Queued,
-        Released, Renewal, Renewed, Request, Ttl, Wait,
+        Attempt, Backend, CallContext, ClientHandle, ClientId, Event, Events, Failure, Grant, Mode,
+        Name, Owner, Queued, Released, Renewal, Renewed, Request, Ttl, Wait,
         redis::{Config, Dialed, Redis},
     },
     random::Random,
@@ -15,6 +15,8 @@ use leasehold_core::Label;
 use leasehold_testkit::{platform::require_that, servers::RedisServer};
 
 use crate::common::retry;
+
+const IN_GRACE: &str = "the server is in its grace period";
 
 /// Does not end within a test.
 pub(crate) const LONG: Duration = Duration::from_secs(600);
@@ -63,7 +65,7 @@ impl Peer {
     pub(crate) async fn connect(config: Config) -> Result<Self, Failure> {
         let redis = Redis::connect(config).await?;
         let client = ClientId::new(Random::system().bits());
-        let events = redis.attach(&client);
+        let events = redis.attach(ClientHandle::new(client.clone())).events;
         Ok(Self {
             redis,
             client,
@@ -90,7 +92,7 @@ impl Peer {
     }
 
     pub(crate) async fn ask(&self, request: &Request) -> Attempt {
-        let is_in_grace = |it: &Failure| it.message().contains("has restarted or failed over");
+        let is_in_grace = |it: &Failure| it.message() == IN_GRACE;
         let answer = until(
             async || self.try_ask(request).await,
             |it| !it.as_ref().is_err_and(is_in_grace),
@@ -99,7 +101,10 @@ impl Peer {
     }
 
     pub(crate) async fn try_ask(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.redis.acquire(request).await
+        match self.redis.acquire(CallContext::NORMAL, request).await? {
+            Attempt::InGrace { .. } => Err(Failure::unavailable(IN_GRACE)),
+            attempt => Ok(attempt),
+        }
     }
 
     pub(crate) async fn take(&self, text: &str) -> (Request, Grant) {
@@ -129,7 +134,7 @@ impl Peer {
 
     pub(crate) async fn renew(&self, lease: &(Request, Grant)) -> Result<Renewed, Failure> {
         self.redis
-            .renew(&[renewal(lease)])
+            .renew(CallContext::NORMAL, &[renewal(lease)])
             .await
             .answers
             .pop()
@@ -143,7 +148,7 @@ impl Peer {
 
     pub(crate) async fn release(&self, request: &Request) -> Result<Released, Failure> {
         self.redis
-            .release(&request.name, &request.owner, None)
+            .release(CallContext::NORMAL, &request.name, &request.owner, None)
             .await
     }
 

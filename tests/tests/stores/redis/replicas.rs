@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Event, Released, Renewed, Sent, Ttl, Wait, redis::Config},
+    backend::{
+        Attempt, Backend, CallContext, Event, Released, Renewed, Sent, Ttl, Wait, redis::Config,
+    },
 };
 use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
@@ -37,7 +39,7 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     // WAIT counts too few, and then it fails.
     for permission in ["+wait", "-wait"] {
         primary.cli(&["ACL", "SETUSER", "default", permission]);
-        let all = strict.redis.acquire_all(&several);
+        let all = strict.redis.acquire_all(CallContext::NORMAL, &several);
         let (a, b, c) = tokio::join!(strict.try_ask(&request), strict.try_ask(&waiting), all);
         let sent = [a.unwrap_err(), b.unwrap_err(), c.unwrap_err()].map(|it| it.sent());
         assert_eq!(sent, [Sent::Maybe; 3]);
@@ -106,9 +108,12 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
     assert_eq!(strict.renew(&deleted).await.unwrap(), Renewed::Missing);
     for answer in [
         strict.renew(&lease).await,
-        strict.redis.detach(&renewal).await,
-        strict.redis.annotate(&renewal, Some("note")).await,
-        strict.redis.downgrade(&renewal).await,
+        strict.redis.detach(CallContext::NORMAL, &renewal).await,
+        strict
+            .redis
+            .annotate(CallContext::NORMAL, &renewal, Some("note"))
+            .await,
+        strict.redis.downgrade(CallContext::NORMAL, &renewal).await,
     ] {
         let failure = answer.unwrap_err();
         assert_eq!(failure.kind(), ErrorKind::Unavailable);
@@ -120,7 +125,7 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
     short[0].ttl = Ttl::from_millis(300).unwrap();
     strict
         .redis
-        .renew(&short)
+        .renew(CallContext::NORMAL, &short)
         .await
         .answers
         .remove(0)
@@ -138,7 +143,11 @@ async fn a_shard_without_its_replica_fails_only_its_own_renewals() {
     }
     cluster.server(2 + cluster.primary("lock:a")).pause();
     let strict = Peer::join(&format!("{}?replicas=require:1", cluster.url())).await;
-    let answers = strict.redis.renew(&renewals).await.answers;
+    let answers = strict
+        .redis
+        .renew(CallContext::NORMAL, &renewals)
+        .await
+        .answers;
     assert!(
         matches!(answers[..], [Err(_), Ok(Renewed::Renewed(_))]),
         "{answers:?}"

@@ -1,7 +1,7 @@
 //! What others put where a lock should be.
 
 use leasehold::backend::{
-    Attempt, Backend, Holder, HolderKind, Mode, Released, Renewed,
+    Attempt, Backend, CallContext, Holder, HolderKind, Mode, Released, Renewed,
     redis::{Keys, Prefix},
 };
 use leasehold_testkit::{scan_all, servers::RedisServer};
@@ -14,7 +14,11 @@ async fn holder(peer: &Peer, text: &str) -> Holder {
         panic!("{text} was granted");
     };
     assert!(held.change_in.as_millis() <= 100, "{held:?}");
-    let status = peer.redis.inspect(&name(text)).await.unwrap();
+    let status = peer
+        .redis
+        .inspect(CallContext::NORMAL, &name(text))
+        .await
+        .unwrap();
     assert_eq!(status.holders.len(), 1);
     let holder = status.holders[0].clone();
     assert_eq!(held.holder.unwrap().kind, holder.kind);
@@ -33,7 +37,7 @@ async fn b18_a_key_of_another_type_is_named_and_never_touched() {
         assert!(
             !peer
                 .redis
-                .force_release(&name("x"), observed)
+                .force_release(CallContext::NORMAL, &name("x"), observed)
                 .await
                 .unwrap()
         );
@@ -53,9 +57,20 @@ async fn b04_a_value_without_expiry_is_reported_and_left_alone() {
     let listed = scan_all(&peer.redis, "").await.unwrap();
     assert_eq!(listed[0].holders[0].remaining, None);
     assert_eq!(server.cli(&["PTTL", "lock:x"]), "-1");
-    assert!(!peer.redis.force_release(&name("x"), "other").await.unwrap());
+    assert!(
+        !peer
+            .redis
+            .force_release(CallContext::NORMAL, &name("x"), "other")
+            .await
+            .unwrap()
+    );
     assert_eq!(server.cli(&["GET", "lock:x"]), "uuid");
-    assert!(peer.redis.force_release(&name("x"), "uuid").await.unwrap());
+    assert!(
+        peer.redis
+            .force_release(CallContext::NORMAL, &name("x"), "uuid")
+            .await
+            .unwrap()
+    );
     assert_eq!(server.cli(&["EXISTS", "lock:x"]), "0");
 }
 
@@ -84,7 +99,12 @@ async fn a_value_that_is_no_text_is_shown_so_that_it_can_be_named() {
     server.cli(&["EVAL", script, "1", "lock:x"]);
     let shown = holder(&peer, "x").await.value;
     assert_eq!(shown, r"\xff\x00a\x5cb");
-    assert!(peer.redis.force_release(&name("x"), &shown).await.unwrap());
+    assert!(
+        peer.redis
+            .force_release(CallContext::NORMAL, &name("x"), &shown)
+            .await
+            .unwrap()
+    );
     peer.take("x").await;
 }
 
@@ -120,11 +140,16 @@ async fn b18_a_foreign_value_of_any_size_is_named_by_its_beginning() {
     assert!(
         !peer
             .redis
-            .force_release(&name("x"), &shown.value)
+            .force_release(CallContext::NORMAL, &name("x"), &shown.value)
             .await
             .unwrap()
     );
-    assert!(peer.redis.force_release(&name("x"), &blob).await.unwrap());
+    assert!(
+        peer.redis
+            .force_release(CallContext::NORMAL, &name("x"), &blob)
+            .await
+            .unwrap()
+    );
 }
 
 #[tokio::test]
@@ -138,14 +163,22 @@ async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
         };
         let (gone, kept) = (lease("gone"), lease("kept"));
         let requests = [gone.clone(), kept.clone()];
-        let grants = peer.redis.acquire_all(&requests).await.unwrap();
+        let grants = peer
+            .redis
+            .acquire_all(CallContext::NORMAL, &requests)
+            .await
+            .unwrap();
         let grants = grants.granted().unwrap();
         peer.release(&gone).await.unwrap();
         let keys = Keys::new(&Prefix::default(), &gone.name);
         let waiters = keys.waiters();
         server.cli(&["SET", waiters, "no hash"]);
         let renewals = Vec::from_iter(requests.into_iter().zip(grants).map(|it| renewal(&it)));
-        let answers = peer.redis.renew(&renewals).await.answers;
+        let answers = peer
+            .redis
+            .renew(CallContext::NORMAL, &renewals)
+            .await
+            .answers;
         assert!(matches!(answers[0], Ok(Renewed::Missing)), "{answers:?}");
         assert!(matches!(answers[1], Ok(Renewed::Renewed(_))), "{answers:?}");
         server.cli(&["DEL", waiters]);
@@ -172,10 +205,16 @@ async fn a_large_foreign_value_is_abbreviated_and_can_be_force_released() {
         "{stale}"
     );
     server.cli(&["SETRANGE", "lock:x", "1000000", "b"]);
-    assert!(!peer.redis.force_release(&name("x"), &stale).await.unwrap());
+    assert!(
+        !peer
+            .redis
+            .force_release(CallContext::NORMAL, &name("x"), &stale)
+            .await
+            .unwrap()
+    );
     assert!(
         peer.redis
-            .force_release(&name("x"), &shown().await)
+            .force_release(CallContext::NORMAL, &name("x"), &shown().await)
             .await
             .unwrap()
     );

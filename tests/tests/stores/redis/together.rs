@@ -9,7 +9,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        Attempt, Backend, Failure, Released, Request,
+        Attempt, Backend, CallContext, Failure, Released, Request,
         redis::{Config, Keys, Prefix},
     },
     clock::Clock,
@@ -124,14 +124,17 @@ async fn who_leaves_before_the_answer_can_give_back_what_it_may_have() {
     // A release whose script the server lacks would be sent again, behind the batch.
     let first = peer.request("warm-up");
     peer.try_ask(&first).await.unwrap();
-    let released = peer.redis.release(&first.name, &first.owner, MIN_HOLD);
+    let released = peer
+        .redis
+        .release(CallContext::NORMAL, &first.name, &first.owner, MIN_HOLD);
     released.await.unwrap();
     let requests = requests(&peer);
     let begun: Vec<_> = requests.iter().map(|it| begin(peer.try_ask(it))).collect();
     drop(begun);
-    let releases = requests
-        .iter()
-        .map(|it| peer.redis.release(&it.name, &it.owner, MIN_HOLD));
+    let releases = requests.iter().map(|it| {
+        peer.redis
+            .release(CallContext::NORMAL, &it.name, &it.owner, MIN_HOLD)
+    });
     for answer in at_once(releases).await {
         answer.unwrap();
     }

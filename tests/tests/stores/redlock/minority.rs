@@ -4,7 +4,7 @@ use std::{sync::mpsc, time::Duration};
 
 use leasehold::{
     Client, ErrorKind, Renew,
-    backend::{Attempt, Backend, ClientId, Owner},
+    backend::{Attempt, Backend, CallContext, ClientId, Owner},
     random::Random,
 };
 use leasehold_core::Label;
@@ -250,7 +250,10 @@ async fn an_attempt_that_misses_a_node_of_the_holders_majority_is_undecided() {
     let ask = async || {
         let random = Random::system().wide();
         let owner = Owner::new(random, &ClientId::new(1), "host", 1, &Label::default());
-        store.acquire(&request("held", &owner)).await.unwrap()
+        store
+            .acquire(CallContext::NORMAL, &request("held", &owner))
+            .await
+            .unwrap()
     };
     let answer = ask().await;
     std::assert_matches!(answer, Attempt::Undecided(_));
@@ -271,11 +274,16 @@ fn a_late_reply_outlives_the_runtime_of_its_caller() {
     let mut nodes = Nodes::start(3);
     let store = runtime().block_on(async {
         let store = nodes.store(LONG).await;
-        store.diagnose().await.unwrap();
+        store.diagnose(CallContext::NORMAL).await.unwrap();
         nodes.server(2).pause();
         let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
         store
-            .release(&request("first", &owner).name, &owner, None)
+            .release(
+                CallContext::NORMAL,
+                &request("first", &owner).name,
+                &owner,
+                None,
+            )
             .await
             .unwrap();
         store

@@ -8,10 +8,10 @@ use std::{
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Cursor, Failure, Name, Owner, Released, Renewal, Renewed, Request, Status,
+        BoxFuture, Cursor, Failure, Name, Owner, Released, Renewal, Renewed, Request, Status,
         node::{
-            Greeting, Mark, Names, Node, NodeEvent, Notify, QueueState, Queueing, Reply, Session,
-            Vote,
+            HandshakeRequest, Mark, Names, Node, NodeEvent, NodeRuntime, Notify, QueueState,
+            Queueing, Session, Vote,
         },
         redlock::{Redlock, Settings},
     },
@@ -29,7 +29,7 @@ enum Oddity {
     /// Whoever asks it to raise its counter gets no answer.
     SilentRaises,
     /// It is slow to give a lease again.
-    SlowReplants,
+    SlowRestores,
     /// The first release is delayed by so many milliseconds, and then its reply by so many.
     SlowFirstRelease(u64, u64),
 }
@@ -45,11 +45,15 @@ impl Node for OddNode {
         self.0.address()
     }
 
+    fn runtime(&self) -> NodeRuntime {
+        self.0.runtime()
+    }
+
     fn events(&self) -> mpsc::Receiver<NodeEvent> {
         self.0.events()
     }
 
-    fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
+    fn session(&self) -> BoxFuture<'_, Result<Arc<dyn Session>, Failure>> {
         Box::pin(async {
             let session = self.0.session().await?;
             Ok(Arc::new(OddSession(session, self.1, OnceLock::new())) as Arc<dyn Session>)
@@ -66,13 +70,13 @@ impl Session for OddSession {
         self.0.has_replicas()
     }
 
-    fn ended(&self) -> Reply<'_, ()> {
+    fn ended(&self) -> BoxFuture<'_, ()> {
         self.0.ended()
     }
 
-    fn greet<'a>(&'a self, how: Greeting<'a>) -> Reply<'a, Result<Mark, Failure>> {
+    fn handshake<'a>(&'a self, how: HandshakeRequest<'a>) -> BoxFuture<'a, Result<Mark, Failure>> {
         Box::pin(async move {
-            let mut mark = self.0.greet(how).await?;
+            let mut mark = self.0.handshake(how).await?;
             if let Oddity::Ahead(micros) = self.1 {
                 mark.now += micros;
             }
@@ -80,7 +84,7 @@ impl Session for OddSession {
         })
     }
 
-    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
+    fn listen<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<bool, Failure>> {
         self.0.listen(request)
     }
 
@@ -88,27 +92,27 @@ impl Session for OddSession {
         &'a self,
         request: &'a Request,
         how: Queueing,
-    ) -> Reply<'a, Result<(Vote, QueueState), Failure>> {
+    ) -> BoxFuture<'a, Result<(Vote, QueueState), Failure>> {
         self.0.vote(request, how)
     }
 
-    fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>> {
+    fn raise<'a>(&'a self, renewal: &'a Renewal) -> BoxFuture<'a, Result<bool, Failure>> {
         match self.1 {
             Oddity::SilentRaises => Box::pin(async { Err(Failure::no_answer("lost on its way")) }),
-            _ => self.0.raise(claim),
+            _ => self.0.raise(renewal),
         }
     }
 
     fn extend<'a>(
         &'a self,
-        claims: &'a [Renewal],
-        replant: bool,
-    ) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
+        renewals: &'a [Renewal],
+        restore: bool,
+    ) -> BoxFuture<'a, Vec<Result<Renewed, Failure>>> {
         Box::pin(async move {
-            if replant && matches!(self.1, Oddity::SlowReplants) {
+            if restore && matches!(self.1, Oddity::SlowRestores) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            self.0.extend(claims, replant).await
+            self.0.extend(renewals, restore).await
         })
     }
 
@@ -117,7 +121,7 @@ impl Session for OddSession {
         name: &'a Name,
         owner: &'a Owner,
         notify: Notify,
-    ) -> Reply<'a, Result<Released, Failure>> {
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
         let (Oddity::SlowFirstRelease(request, reply), Ok(())) = (self.1, self.2.set(())) else {
             return self.0.release(name, owner, notify);
         };
@@ -129,11 +133,11 @@ impl Session for OddSession {
         })
     }
 
-    fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
+    fn inspect<'a>(&'a self, name: &'a Name) -> BoxFuture<'a, Result<Status, Failure>> {
         self.0.inspect(name)
     }
 
-    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()> {
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> BoxFuture<'a, ()> {
         self.0.withdraw(name, owner, ticket)
     }
 
@@ -141,11 +145,11 @@ impl Session for OddSession {
         &'a self,
         prefix: &'a str,
         cursor: Option<&'a Cursor>,
-    ) -> Reply<'a, Result<Names, Failure>> {
+    ) -> BoxFuture<'a, Result<Names, Failure>> {
         self.0.scan(prefix, cursor)
     }
 
-    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> BoxFuture<'a, Result<Vec<Status>, Failure>> {
         self.0.statuses(names)
     }
 
@@ -153,7 +157,7 @@ impl Session for OddSession {
         &'a self,
         name: &'a Name,
         observed: &'a str,
-    ) -> Reply<'a, Result<bool, Failure>> {
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
         self.0.force_release(name, observed)
     }
 }
@@ -219,7 +223,7 @@ async fn a_raise_without_an_answer_does_not_count() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_given_again_after_its_release() {
     let nodes = Nodes::start(3);
-    let client = client(&nodes, [Some(Oddity::SlowReplants), None, None]).await;
+    let client = client(&nodes, [Some(Oddity::SlowRestores), None, None]).await;
     let lock = client.lock("again").with_ttl(Duration::from_secs(60));
     let guard = lock.acquire().await.unwrap();
     nodes.all_have("again", guard.owner().as_str()).await;

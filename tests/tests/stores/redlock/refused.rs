@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     Client, ErrorKind,
     backend::{
-        Failure,
-        node::{Node, NodeEvent, Reply, Session},
+        BoxFuture, Failure,
+        node::{Node, NodeEvent, NodeRuntime, Session},
         redlock::{Redlock, Settings},
     },
 };
@@ -225,11 +225,15 @@ async fn a_panic_in_the_tasks_of_the_nodes_is_a_permanent_error() {
             "broken".into()
         }
 
+        fn runtime(&self) -> NodeRuntime {
+            NodeRuntime::default()
+        }
+
         fn events(&self) -> mpsc::Receiver<NodeEvent> {
             mpsc::channel(1).1
         }
 
-        fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
+        fn session(&self) -> BoxFuture<'_, Result<Arc<dyn Session>, Failure>> {
             panic!("on purpose")
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{slice, time::Duration};
 
-use leasehold::backend::{AnyBackend, Renewal, Renewed};
+use leasehold::backend::{self, CallContext, Renewal, Renewed};
 use leasehold_testkit::{
     proxy::Proxy,
     servers::{MariadbServer, PostgresServer},
@@ -12,19 +12,21 @@ use super::*;
 
 /// Sends a renewal while a read has the connection, and the other way round.
 async fn shares_its_connection(proxy: &Proxy, url: &str) {
-    let store = retry("connect", || AnyBackend::connect(url)).await;
+    let store = retry("connect", || backend::connect(url)).await;
     let (name, other) = (Name::new("held").unwrap(), Name::new("other").unwrap());
     let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
     let ttl = Ttl::clamped(10 * SOON);
     let request = Request::new(name.clone(), owner.clone(), Mode::Exclusive, ttl);
-    let Attempt::Granted(grant) = retry("acquire", || store.acquire(&request)).await else {
+    let Attempt::Granted(grant) =
+        retry("acquire", || store.acquire(CallContext::NORMAL, &request)).await
+    else {
         panic!("the lock is free")
     };
     let renewal = Renewal::new(name, owner, Mode::Exclusive, grant.token, ttl);
     proxy.distance(Duration::from_millis(30));
     for _ in 0..5 {
-        let renew = store.renew(slice::from_ref(&renewal));
-        let (status, replies) = tokio::join!(store.inspect(&other), renew);
+        let renew = store.renew(CallContext::NORMAL, slice::from_ref(&renewal));
+        let (status, replies) = tokio::join!(store.inspect(CallContext::NORMAL, &other), renew);
         assert!(
             matches!(replies.answers[..], [Ok(Renewed::Renewed(_))]),
             "{replies:?}"

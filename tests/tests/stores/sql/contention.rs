@@ -1,7 +1,7 @@
 //! What saves round trips on a contended row.
 
 use leasehold::backend::{
-    Event, Wait, mysql, postgres,
+    CallContext, ClientHandle, Event, Wait, mysql, postgres,
     register::{Change, Register, Swap, Swapped, Written},
 };
 use leasehold_testkit::servers::{MariadbServer, PostgresServer};
@@ -24,11 +24,14 @@ async fn swap(
     };
     let opens = true;
     table
-        .swap(Swap {
-            change,
-            hinted,
-            opens,
-        })
+        .swap(
+            CallContext::NORMAL,
+            Swap {
+                change,
+                hinted,
+                opens,
+            },
+        )
         .await
         .unwrap()
 }
@@ -36,7 +39,7 @@ async fn swap(
 /// More often than it takes to prepare the statements.
 async fn a_lost_swap_returns_the_row(table: &impl Register<Version = i64>) {
     for round in 0..12 {
-        let seen = table.open("x").await.unwrap().unwrap();
+        let seen = table.open(CallContext::NORMAL, "x").await.unwrap().unwrap();
         let text = format!("{round}\nwinner");
         let (Written::Done(versions), None) = swap(table, seen.version, &text, None).await else {
             panic!("the first swap wins, and returns no row")
@@ -72,7 +75,10 @@ async fn a_lost_swap_returns_the_row_on_mysql() {
 async fn a_postgres_hand_off_carries_the_row_unless_it_is_too_long() {
     let server = PostgresServer::start();
     let (holder, waiter) = (postgres(&server).await, postgres(&server).await);
-    let (mut events, table) = (waiter.attach(&ClientId::new(2)), waiter.register());
+    let (mut events, table) = (
+        waiter.attach(ClientHandle::new(ClientId::new(2))).events,
+        waiter.register(),
+    );
     for (name, waiters) in [("x", 3), ("long", 100)] {
         let request = |number, client| {
             let owner = Owner::new(number, &ClientId::new(client), "host", 1, &Label::default());
@@ -86,12 +92,15 @@ async fn a_postgres_hand_off_carries_the_row_unless_it_is_too_long() {
             request
         };
         let first = request(0, 1);
-        holder.acquire(&first).await.unwrap();
+        holder.acquire(CallContext::NORMAL, &first).await.unwrap();
         for number in 1..=waiters {
-            waiter.acquire(&request(number, 2)).await.unwrap();
+            waiter
+                .acquire(CallContext::NORMAL, &request(number, 2))
+                .await
+                .unwrap();
         }
         holder
-            .release(&first.name, &first.owner, None)
+            .release(CallContext::NORMAL, &first.name, &first.owner, None)
             .await
             .unwrap();
         let granted =
@@ -101,7 +110,7 @@ async fn a_postgres_hand_off_carries_the_row_unless_it_is_too_long() {
     assert!(table.take_hint("long").is_none());
     let (hint, row) = (
         table.take_hint("x").unwrap(),
-        table.read("x").await.unwrap().unwrap(),
+        table.read(CallContext::NORMAL, "x").await.unwrap().unwrap(),
     );
     assert_eq!((hint.version, &hint.text), (row.version, &row.text));
     let forged = swap(table, hint.version, "new", Some("forged")).await;

@@ -4,7 +4,7 @@
 //! carry a fencing token no greater than the lost one.
 
 use leasehold::backend::{
-    ClientId,
+    CallContext, ClientId,
     mysql::{self, Mysql},
     postgres::{self, Postgres},
     register::{Change, Register, Written},
@@ -19,10 +19,20 @@ use crate::common::{retry, until};
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 async fn versions(table: &impl Register<Version = i64>) -> Vec<i64> {
-    until("the server answers", async || table.read("a").await.is_ok()).await;
+    until("the server answers", async || {
+        table.read(CallContext::NORMAL, "a").await.is_ok()
+    })
+    .await;
     let mut versions = Vec::new();
     for key in KEYS {
-        versions.push(table.open(key).await.unwrap().unwrap().version);
+        versions.push(
+            table
+                .open(CallContext::NORMAL, key)
+                .await
+                .unwrap()
+                .unwrap()
+                .version,
+        );
     }
     versions
 }
@@ -46,7 +56,7 @@ async fn write(table: &impl Register<Version = i64>, seen: &[i64]) -> Vec<Writte
         vec![change(3, true, &notifications)],
         vec![change(4, false, &[]), change(5, false, &[])],
     ] {
-        outcomes.push(table.write(&changes).await.unwrap());
+        outcomes.push(table.write(CallContext::NORMAL, &changes).await.unwrap());
     }
     outcomes
 }
@@ -60,7 +70,7 @@ async fn only_fresh_reads_count(table: &impl Register<Version = i64>, stale: &[i
         Written::Changed => panic!("a fresh version was rejected"),
     });
     for (key, version) in KEYS.into_iter().zip(written) {
-        let found = table.read(key).await.unwrap();
+        let found = table.read(CallContext::NORMAL, key).await.unwrap();
         assert_eq!(found.map(|it| it.version), version, "{key}");
     }
 }
@@ -86,7 +96,13 @@ async fn change_server_id(server: MariadbServer) {
     let stale = versions(store.register()).await;
     server.sql("SET GLOBAL server_id = 4294967295");
     proxy.refuse();
-    let is_down = async || store.register().read("a").await.is_err();
+    let is_down = async || {
+        store
+            .register()
+            .read(CallContext::NORMAL, "a")
+            .await
+            .is_err()
+    };
     until("the old connection is closed", is_down).await;
     proxy.recover();
     only_fresh_reads_count(store.register(), &stale).await;
@@ -111,7 +127,15 @@ async fn connections_from_before_a_switchover_are_closed() {
     let proxy = Proxy::start(server.address()).await;
     let config = mysql::Config::from_url(&server.url_at(proxy.address())).unwrap();
     let store = retry("connect", || Mysql::connect(config.clone())).await;
-    let read = async || store.register().open("a").await.unwrap().unwrap().version;
+    let read = async || {
+        store
+            .register()
+            .open(CallContext::NORMAL, "a")
+            .await
+            .unwrap()
+            .unwrap()
+            .version
+    };
     let in_parallel = async || <[i64; 4]>::from(tokio::join!(read(), read(), read(), read()));
     let stale = versions(store.register()).await;
     assert_eq!(in_parallel().await, [stale[0]; 4]);
@@ -132,9 +156,18 @@ async fn connections_to_a_former_address_are_closed() {
     let proxy = Proxy::start(old.address()).await;
     let config = mysql::Config::from_url(&old.url_at(proxy.address())).unwrap();
     let store = retry("connect", || Mysql::connect(config.clone())).await;
-    store.register().open("a").await.unwrap();
+    store
+        .register()
+        .open(CallContext::NORMAL, "a")
+        .await
+        .unwrap();
     proxy.redirect(new.address());
-    let is_old = async || matches!(store.register().read("a").await, Ok(Some(_)));
+    let is_old = async || {
+        matches!(
+            store.register().read(CallContext::NORMAL, "a").await,
+            Ok(Some(_))
+        )
+    };
     let in_parallel =
         async || <[bool; 4]>::from(tokio::join!(is_old(), is_old(), is_old(), is_old()));
     until("a new connection", async || {

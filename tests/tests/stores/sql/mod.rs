@@ -2,7 +2,9 @@
 
 use leasehold::{
     Client, ErrorKind, FencingToken,
-    backend::{Attempt, Backend, ClientId, Name, Owner, Request, Sent, health::Verdict},
+    backend::{
+        Attempt, Backend, CallContext, ClientId, Name, Owner, Request, Sent, health::Verdict,
+    },
 };
 use leasehold_core::{Label, Mode, Ttl};
 
@@ -36,8 +38,11 @@ async fn attempt(store: &impl Backend, name: &str) -> Outcome {
         Mode::Exclusive,
         Ttl::DEFAULT,
     );
-    let answer = store.acquire(&request).await;
+    let answer = store.acquire(CallContext::NORMAL, &request).await;
     let answer = answer.map_err(|failure| (failure.kind(), failure.sent()))?;
+    if let Attempt::InGrace { .. } = answer {
+        return Err((ErrorKind::Unavailable, Sent::No));
+    }
     std::assert_matches!(answer, Attempt::Granted(_));
     Ok(())
 }

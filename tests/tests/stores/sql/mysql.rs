@@ -2,6 +2,7 @@
 
 use leasehold::{
     backend::{
+        CallContext,
         mysql::{Config, Mysql},
         register::Register,
     },
@@ -149,7 +150,7 @@ async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
          IF NEW.name = '~removed' THEN DO GET_LOCK('sweep', 60); END IF",
     )
     .await;
-    let sweep = tokio::spawn(async move { store.register().purge().await });
+    let sweep = tokio::spawn(async move { store.register().purge(CallContext::NORMAL).await });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
     until("paused", async || db.count(paused).await == 1).await;
     let guard = client.lock("hourly").try_acquire().await.unwrap();

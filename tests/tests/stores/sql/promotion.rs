@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use leasehold::{
     Client, Guard, Renew,
-    backend::{Backend, mysql, postgres},
+    backend::{Backend, CallContext, mysql, postgres},
 };
 use leasehold_testkit::{
     UnlessBusy,
@@ -224,7 +224,7 @@ async fn a_restarted_or_emptied_postgres_grants_at_once() {
     assert_eq!(attempt(&store, "a").await, Ok(()));
     server.copy_and_restart("data", "backup");
     assert_eq!(attempt(&retry("connect", connect).await, "b").await, Ok(()));
-    retry("reconnect", || store.ping()).await;
+    retry("reconnect", || store.ping(CallContext::NORMAL)).await;
     assert_eq!(attempt(&store, "c").await, Ok(()));
     server.sql("DROP SCHEMA leasehold CASCADE");
     assert_eq!(attempt(&store, "a").await, Ok(()));
@@ -238,7 +238,7 @@ async fn a_restarted_or_emptied_mariadb_grants_at_once() {
     let store = retry("connect", || mysql::Mysql::connect(config.clone())).await;
     assert_eq!(attempt(&store, "a").await, Ok(()));
     server.crash_and_restart();
-    retry("reconnect", || store.ping()).await;
+    retry("reconnect", || store.ping(CallContext::NORMAL)).await;
     assert_eq!(attempt(&store, "b").await, Ok(()));
     server.sql("DELETE FROM leasehold_locks");
     assert_eq!(attempt(&store, "a").await, Ok(()));

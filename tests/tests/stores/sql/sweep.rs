@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::backend::{
+    CallContext,
     mysql::{self, Mysql},
     postgres::{self, Postgres},
     register::{Register, RegisterStore},
@@ -174,7 +175,7 @@ async fn mysql_purges_sixty_free_rows_per_request() {
     insert_free(&server, "a", 15_000, 11);
     insert_free(&server, "b", 100, 0);
     let before = proxy.traffic().1;
-    store.register().purge().await.unwrap();
+    store.register().purge(CallContext::NORMAL).await.unwrap();
     let requests = proxy.traffic().1 - before;
     assert!(requests <= 250, "{requests} requests");
     assert_eq!(

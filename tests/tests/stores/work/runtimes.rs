@@ -5,7 +5,7 @@ use std::{collections::HashSet, io, sync::mpsc, time::Duration};
 use leasehold::{
     Client,
     backend::{
-        Backend,
+        Backend, ClientHandle, ClientId,
         memory::Memory,
         mysql::{self, Mysql},
         postgres::{self, Postgres},
@@ -135,7 +135,8 @@ async fn clients_are_spread_over_a_bounded_number_of_threads() {
     let mut threads = HashSet::new();
     for _ in 0..200 {
         let store = Memory::with_clock(Clock::system());
-        threads.insert(store.runtime().unwrap().id());
+        let attachment = store.attach(ClientHandle::new(ClientId::new(1)));
+        threads.insert(attachment.runtime().unwrap().id());
         clients.push(Client::new(store).unwrap());
     }
     assert!((2..=16).contains(&threads.len()), "{threads:?}");

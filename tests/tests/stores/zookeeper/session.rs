@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use leasehold::backend::{
-    Attempt, Backend, ClientId, Event, Mode, Name, Owner, Request, Ttl, Wait,
+    Attempt, Backend, CallContext, ClientHandle, ClientId, Event, Mode, Name, Owner, Request, Ttl,
+    Wait,
     zookeeper::{Config, ZooKeeper},
 };
 use leasehold_core::Label;
@@ -37,13 +38,17 @@ async fn b24_the_node_of_a_dead_session_is_not_taken_for_the_living_one_s() {
     dead.create(&node, b"", &entry).await.unwrap();
 
     way.swallow_replies();
-    let lost = timeout(Duration::from_secs(1), store.acquire(&request)).await;
+    let lost = timeout(
+        Duration::from_secs(1),
+        store.acquire(CallContext::NORMAL, &request),
+    )
+    .await;
     assert!(lost.is_err(), "{lost:?}");
     way.recover();
     way.cut();
     let begun = Instant::now();
     let attempt = loop {
-        match store.acquire(&request).await {
+        match store.acquire(CallContext::NORMAL, &request).await {
             Ok(attempt) => break attempt,
             Err(failure) => assert!(begun.elapsed() < LONG, "{failure:?}"),
         }
@@ -52,7 +57,10 @@ async fn b24_the_node_of_a_dead_session_is_not_taken_for_the_living_one_s() {
     std::assert_matches!(attempt, Attempt::Queued(_));
     assert_eq!(dead.list_children("/locks/a").await.unwrap().len(), 2);
     drop(dead);
-    while !matches!(store.acquire(&request).await, Ok(Attempt::Granted(_))) {
+    while !matches!(
+        store.acquire(CallContext::NORMAL, &request).await,
+        Ok(Attempt::Granted(_))
+    ) {
         assert!(begun.elapsed() < LONG, "its turn does not come");
         sleep(Duration::from_millis(50)).await;
     }
@@ -67,11 +75,11 @@ async fn b22_the_end_of_a_session_is_told() {
     let config = Config::from_url(&url).unwrap();
     let store = retry("connect", || ZooKeeper::connect(config.clone())).await;
     let client = ClientId::new(1);
-    let mut events = store.attach(&client);
+    let mut events = store.attach(ClientHandle::new(client.clone())).events;
     let owner = Owner::new(7, &client, "h", 1, &Label::default());
     let name = Name::new("a").unwrap();
     let request = Request::new(name, owner, Mode::Exclusive, Ttl::DEFAULT);
-    let attempt = store.acquire(&request).await.unwrap();
+    let attempt = store.acquire(CallContext::NORMAL, &request).await.unwrap();
     std::assert_matches!(attempt, Attempt::Granted(_));
 
     way.black_hole();

@@ -255,7 +255,10 @@ impl Run {
                 self.wakes.remove(&request.owner);
                 None
             }
-            Attempt::Conflict { .. } | Attempt::Ended | Attempt::Undecided(_) => None,
+            Attempt::Conflict { .. }
+            | Attempt::Ended
+            | Attempt::Undecided(_)
+            | Attempt::InGrace { .. } => None,
         };
         if let Some(change_in) = change_in {
             self.check_nothing_before(&request, change_in)?;

@@ -13,7 +13,7 @@ use super::{
     keys,
     objects::{Objects, Version},
 };
-use crate::backend::{Failure, hedge, register::Found};
+use crate::backend::{CallContext, Failure, hedge, register::Found};
 
 /// What the object says of a provider that has passed. A version that the object had before
 /// follows.
@@ -30,39 +30,42 @@ const TRIES: usize = 20;
 const REFUSALS: usize = 3;
 
 /// Makes sure that the provider takes a write whose condition is met, and no other.
-pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
+pub(super) async fn prove(cx: &CallContext, objects: &Objects) -> Result<(), Failure> {
     let path = &keys::canary(&objects.config.folder)?;
+    let repeat = &cx.repeated();
     let mut refusals = 0;
     for _ in 0..TRIES {
-        let read = || objects.get(path);
-        let read = hedge::backed_up(&objects.config.clock, Duration::ZERO, read(), read);
+        let read = |cx| objects.get(cx, path);
+        let read = hedge::backed_up(&objects.config.clock, Duration::ZERO, read(cx), || {
+            read(repeat)
+        });
         let Some(Found { version, text, .. }) = read.await? else {
             // If it conflicts, another client has created it.
-            let _ = objects.put(path, None, &attempt(objects)).await?;
+            let _ = objects.put(cx, path, None, &attempt(objects)).await?;
             continue;
         };
         let former = text.strip_prefix(PASSED).and_then(Version::parse);
         if let Some(former) = former {
-            return refuses(objects, path, &former).await;
+            return refuses(cx, objects, path, &former).await;
         }
-        let Some(winners) = race(objects, path, &version).await? else {
+        let Some(winners) = race(cx, objects, path, &version).await? else {
             objects.pause(THROTTLED).await;
             continue;
         };
         match winners[..] {
             // Another client was faster, unless nothing has changed.
             [] => {
-                let now = objects.get(path).await?;
+                let now = objects.get(cx, path).await?;
                 refusals += usize::from(now.is_some_and(|now| now.version == version));
                 if refusals == REFUSALS {
                     return Err(unfit("rejects valid conditional writes"));
                 }
             }
             [ref winner] => {
-                refuses(objects, path, &version).await?;
+                refuses(cx, objects, path, &version).await?;
                 // Without the note, the next client tries everything again.
                 let note = format!("{PASSED}{version}");
-                let _ = objects.put(path, Some(winner), &note).await;
+                let _ = objects.put(cx, path, Some(winner), &note).await;
                 return Ok(());
             }
             _ => return Err(ignores()),
@@ -75,11 +78,16 @@ pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
 
 /// Replaces `seen` twice at once. Returns what was written, or `None` if throttling let nothing in.
 async fn race(
+    cx: &CallContext,
     objects: &Objects,
     path: &Path,
     seen: &Version,
 ) -> Result<Option<Vec<Version>>, Failure> {
-    let rival = || async { objects.put_once(path, Some(seen), &attempt(objects)).await };
+    let rival = || async {
+        objects
+            .put_once(cx, path, Some(seen), &attempt(objects))
+            .await
+    };
     let (mut winners, mut throttled) = (Vec::new(), false);
     for outcome in <[_; 2]>::from(tokio::join!(rival(), rival())) {
         match outcome {
@@ -91,9 +99,18 @@ async fn race(
 }
 
 /// Makes sure that nothing is written in place of a `former` version, or of none.
-async fn refuses(objects: &Objects, path: &Path, former: &Version) -> Result<(), Failure> {
+async fn refuses(
+    cx: &CallContext,
+    objects: &Objects,
+    path: &Path,
+    former: &Version,
+) -> Result<(), Failure> {
     for seen in [None, Some(former)] {
-        if objects.put(path, seen, &attempt(objects)).await?.is_ok() {
+        if objects
+            .put(cx, path, seen, &attempt(objects))
+            .await?
+            .is_ok()
+        {
             return Err(ignores());
         }
     }

@@ -12,7 +12,7 @@ use super::{
     objects::{Objects, Version},
 };
 use crate::backend::{
-    Cursor, Failure, Sent,
+    CallContext, Cursor, Failure, Sent,
     register::{Found, ScannedKeys},
 };
 
@@ -32,12 +32,13 @@ struct Position {
 impl Objects {
     pub(super) async fn scan_step(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Version>, Failure> {
         let (found, end) = match cursor.map(Cursor::position::<Position>).transpose()? {
-            None => self.page(prefix, None).await?,
-            Some(at) if at.unread.is_empty() => self.page(prefix, at.end.clone()).await?,
+            None => self.page(cx, prefix, None).await?,
+            Some(at) if at.unread.is_empty() => self.page(cx, prefix, at.end.clone()).await?,
             Some(at) => {
                 let unread = at.unread.iter().map(|key| (key.clone(), None));
                 (unread.collect(), at.end.clone())
@@ -55,6 +56,7 @@ impl Objects {
     /// which the page ends unless it is the last.
     async fn page(
         &self,
+        cx: &CallContext,
         prefix: &str,
         after: Option<Path>,
     ) -> Result<(Vec<(String, Option<Found<Version>>)>, Option<Path>), Failure> {
@@ -71,7 +73,7 @@ impl Objects {
         let (mut found, mut count, mut previous) = (Vec::new(), 0, offset);
         loop {
             let next = poll_fn(|context| objects.as_mut().poll_next(context));
-            let next = self.answer(Sent::No, async { next.await.transpose() });
+            let next = self.answer(cx, Sent::No, async { next.await.transpose() });
             let Some(object) = next.await?.map_err(|it| failure::from(it, Sent::No))? else {
                 return Ok((found, None));
             };

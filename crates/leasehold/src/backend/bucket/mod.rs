@@ -23,7 +23,7 @@
 //! `docs/stores/bucket.md` in Leasehold's repository has the setup, the options and all limits.
 
 pub use self::{config::Config, objects::Objects};
-use crate::backend::{Failure, hedge::Context, register::RegisterStore};
+use crate::backend::{CallContext, Failure, register::RegisterStore};
 
 mod cache;
 mod canary;
@@ -63,7 +63,8 @@ impl Bucket {
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);
-        let proof = Context::connecting(limit).scope(canary::prove(&objects));
+        let cx = &CallContext::connecting(limit);
+        let proof = canary::prove(cx, &objects);
         let proved = clock.within(limit, Box::pin(proof)).await;
         proved
             .unwrap_or_else(|| Err(objects.timed_out()))

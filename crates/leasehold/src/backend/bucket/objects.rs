@@ -20,9 +20,10 @@ use object_store::{
 
 use super::{cache::Cache, config::Config, connector::AnsweredAt, failure, keys};
 use crate::backend::{
-    Cursor, Failure, Sent,
-    hedge::Context,
-    register::{Change, Found, Pace, Register, ScannedKeys, SweepRange, Written, http::Dials},
+    CallContext, Cursor, Failure, Sent,
+    register::{
+        Change, Found, Pace, Properties, Register, ScannedKeys, SweepRange, Written, http::Dials,
+    },
 };
 
 /// The objects of one folder.
@@ -76,6 +77,7 @@ impl Objects {
     /// What the provider answers in time to a request that is `sent` by this.
     pub(super) async fn answer<T>(
         &self,
+        cx: &CallContext,
         sent: Sent,
         request: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<Result<T, Error>, Failure> {
@@ -86,13 +88,13 @@ impl Objects {
             ..
         } = &self.config;
         let request = async {
-            let (gate, context) = (&self.dials.gate, Context::current());
+            let gate = &self.dials.gate;
             // First, so that a delayed repeat does not keep the turn to retry a login.
-            gate.congestion.delay_repeat(context).await;
+            gate.congestion.delay_repeat(cx).await;
             // Each request is a login. Only its provider sees the credentials.
             let attempt = activity.admit_login("bucket", async { None }).await?;
-            let _slot = gate.slot(context).await;
-            match self.dials.scope(request).await {
+            let _slot = gate.slot(cx).await;
+            match self.dials.scope(cx, request).await {
                 Err(error) if failure::refuses_credentials(&error) => {
                     let refusal = failure::from(error, Sent::No);
                     attempt.finish("", Some(&refusal));
@@ -105,12 +107,16 @@ impl Objects {
                 }
             }
         };
-        let limit = Context::current().timeout(*call_timeout);
+        let limit = cx.timeout(*call_timeout);
         let answer = clock.within(limit, request).await;
         answer.unwrap_or_else(|| Err(failure::too_slow(sent)))
     }
 
-    pub(super) async fn get(&self, path: &Path) -> Result<Option<Found<Version>>, Failure> {
+    pub(super) async fn get(
+        &self,
+        cx: &CallContext,
+        path: &Path,
+    ) -> Result<Option<Found<Version>>, Failure> {
         let answer = async {
             let answer = self.config.store.get(path).await?;
             let answered = answer.extensions.get().map_or(0, |AnsweredAt(at)| *at);
@@ -121,7 +127,7 @@ impl Objects {
             };
             Ok((version, age, text, answered))
         };
-        match self.answer(Sent::No, answer).await? {
+        match self.answer(cx, Sent::No, answer).await? {
             Ok((version, age, text, answered)) => Ok(Some(Found {
                 version,
                 text: String::from_utf8_lossy(&text).into_owned(),
@@ -142,35 +148,38 @@ impl Objects {
     /// Writes an object, and retries while it is throttled. The condition makes that safe.
     pub(super) async fn put(
         &self,
+        cx: &CallContext,
         path: &Path,
         seen: Option<&Version>,
         text: &str,
     ) -> Result<Conditional, Failure> {
-        self.put_tracked(path, seen, text, &mut false).await
+        self.put_tracked(cx, path, seen, text, &mut false).await
     }
 
     /// The same, and sets `in_doubt` once a request may have been applied.
     async fn put_tracked(
         &self,
+        cx: &CallContext,
         path: &Path,
         seen: Option<&Version>,
         text: &str,
         in_doubt: &mut bool,
     ) -> Result<Conditional, Failure> {
-        let mut outcome = self.put_once(path, seen, text).await;
+        let mut outcome = self.put_once(cx, path, seen, text).await;
         for millis in THROTTLED {
             if !outcome.as_ref().is_err_and(failure::is_throttled) {
                 break;
             }
             self.pause(Duration::from_millis(millis)).await;
             *in_doubt = true;
-            outcome = self.put_once(path, seen, text).await;
+            outcome = self.put_once(cx, path, seen, text).await;
         }
         outcome.map_err(|it| if *in_doubt { it.maybe_sent() } else { it })
     }
 
     pub(super) async fn put_once(
         &self,
+        cx: &CallContext,
         path: &Path,
         seen: Option<&Version>,
         text: &str,
@@ -183,7 +192,7 @@ impl Objects {
         let mode = seen.map_or(PutMode::Create, |Version(it)| PutMode::Update(it.clone()));
         let text = PutPayload::from(text.to_owned());
         let put = self.config.store.put_opts(path, text, mode.into());
-        match self.answer(Sent::Maybe, put).await? {
+        match self.answer(cx, Sent::Maybe, put).await? {
             Ok(PutResult { e_tag, version, .. }) => {
                 Ok(Ok(Version(UpdateVersion { e_tag, version })))
             }
@@ -203,18 +212,39 @@ impl Objects {
 impl Register for Objects {
     type Version = Version;
 
-    fn name(&self) -> &'static str {
-        "bucket"
+    fn properties(&self) -> Properties {
+        Properties {
+            keeps_free_values: true,
+            max_value_bytes: LARGEST as usize,
+            max_in_flight: AT_ONCE,
+            pace: {
+                let look_every = self.config.look_every;
+                Pace {
+                    look_every,
+                    // So a heartbeat is written at one of ten looks.
+                    patience: look_every * 40,
+                    ttl: Ttl::clamped(TTL),
+                    watch_every_ms: 10_000,
+                }
+            },
+            ..Properties::new("bucket")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<Version>>, Failure> {
-        let found = self.get(&keys::object(&self.config.folder, key)?).await?;
+    async fn read(&self, cx: &CallContext, key: &str) -> Result<Option<Found<Version>>, Failure> {
+        let found = self
+            .get(cx, &keys::object(&self.config.folder, key)?)
+            .await?;
         self.cache
             .record(key, found.as_ref(), self.config.clock.now());
         Ok(found)
     }
 
-    async fn write(&self, changes: &[Change<'_, Version>]) -> Result<Written<Version>, Failure> {
+    async fn write(
+        &self,
+        cx: &CallContext,
+        changes: &[Change<'_, Version>],
+    ) -> Result<Written<Version>, Failure> {
         let [change] = changes else {
             return Err(Failure::unsupported("a bucket writes one object at a time"));
         };
@@ -222,13 +252,13 @@ impl Register for Objects {
         let mut pauses = UNCHANGED.into_iter().map(Duration::from_millis);
         let mut in_doubt = false;
         loop {
-            let put = self.put_tracked(&path, change.seen, change.text, &mut in_doubt);
+            let put = self.put_tracked(cx, &path, change.seen, change.text, &mut in_doubt);
             let conflict = match put.await? {
                 Ok(version) => return Ok(Written::Done(vec![Some(version)])),
                 Err(conflict) => conflict,
             };
             // A retry, ours or a proxy's, conflicts with its own first write. Texts are unique.
-            match self.get(&path).await.map_err(Failure::maybe_sent)? {
+            match self.get(cx, &path).await.map_err(Failure::maybe_sent)? {
                 Some(now) if now.text == change.text => {
                     return Ok(Written::Done(vec![Some(now.version)]));
                 }
@@ -247,39 +277,21 @@ impl Register for Objects {
 
     async fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Version>, Failure> {
-        self.scan_step(prefix, cursor).await
+        self.scan_step(cx, prefix, cursor).await
     }
 
     /// Objects are never removed, but the cache is cleaned up.
-    async fn stale_keys(&self, _: &SweepRange) -> Result<(Vec<String>, Option<String>), Failure> {
+    async fn stale_keys(
+        &self,
+        _: &CallContext,
+        _: &SweepRange,
+    ) -> Result<(Vec<String>, Option<String>), Failure> {
         self.cache.prune(self.config.clock.now());
         Ok((Vec::new(), None))
-    }
-
-    fn max_in_flight(&self) -> usize {
-        AT_ONCE
-    }
-
-    fn keeps_free_values(&self) -> bool {
-        true
-    }
-
-    fn max_value_bytes(&self) -> usize {
-        LARGEST as usize
-    }
-
-    fn pace(&self) -> Pace {
-        let look_every = self.config.look_every;
-        Pace {
-            look_every,
-            // So a heartbeat is written at one of ten looks.
-            patience: look_every * 40,
-            ttl: Ttl::clamped(TTL),
-            watch_every_ms: 10_000,
-        }
     }
 }
 

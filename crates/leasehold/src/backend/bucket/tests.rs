@@ -20,7 +20,9 @@ use object_store::{
 use tokio::time::sleep;
 
 use super::{Bucket, Config};
-use crate::{Client, clock::Clock, error::ErrorKind, random::Random, terms::UnlessBusy};
+use crate::{
+    Client, backend::CallContext, clock::Clock, error::ErrorKind, random::Random, terms::UnlessBusy,
+};
 
 /// A provider that counts, and may have a fault.
 #[derive(Debug, Default)]
@@ -399,7 +401,10 @@ async fn an_unknown_outcome_stays_unknown_through_retries() {
             last_token: 1,
             notifications: &[],
         };
-        let failure = objects.write(&[change]).await.unwrap_err();
+        let failure = objects
+            .write(CallContext::NORMAL, &[change])
+            .await
+            .unwrap_err();
         assert_eq!(failure.sent(), sent, "{statuses:?}");
     }
 }

@@ -1,59 +1,37 @@
-//! Whether a store's clients hold locks, only wait, or are idle.
+//! The idle timer of a built-in store.
 //!
-//! A store pauses its background work while they are idle. No call depends on that work: each one
-//! resumes it, and the store first repeats the checks that it has skipped.
+//! A store pauses its background work while its clients are idle. No call depends on that work: each
+//! one resumes it, and the store first repeats the checks that it has skipped.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     future::pending,
     panic::AssertUnwindSafe,
+    slice,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
-use leasehold_core::{ClientId, Instant, Name, Owner, Reclaim};
+use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::Notify};
 
-use super::{refusals::Refusals, warnings::Acknowledged};
+use super::{clients::Clients, refusals::Refusals, warnings::Acknowledged};
 use crate::{
-    backend::{Failure, hedge::Context},
+    backend::{Attachment, BoxFuture, ClientHandle, Demand, Events, Failure},
     clock::Clock,
+    runtime::{self, Placement},
     task::run_on,
 };
 
 /// How long after its last call a client becomes idle, unless its idle timeout is shorter.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 
-/// What a client has in the store, the most urgent last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Demand {
-    Nothing,
-    /// A place in a queue, or something to withdraw or record.
-    Pending,
-    /// A lease, which can be lost.
-    Holding,
-}
-
-/// A client, as its store sees it.
-pub(crate) trait Owners: Send + Sync {
-    fn demand(&self) -> Demand;
-
-    /// What the store has confirmed to it, and so could lose: a lease, or a place in a queue.
-    fn stake(&self) -> Demand;
-
-    /// See [`Lifecycle::reclaim`](leasehold_core::lifecycle::Lifecycle::reclaim).
-    fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)>;
-}
-
 /// The use of one open store. Clones share it.
-///
-/// A store that is called directly, or through a wrapper that hides this, counts as holding.
 #[derive(Clone)]
-pub struct Activity(Arc<AssertUnwindSafe<State>>);
+pub(crate) struct Activity(Arc<AssertUnwindSafe<State>>);
 
 struct State {
     /// Where the store has its tasks and connections; `None` for the caller's runtime.
@@ -62,16 +40,13 @@ struct State {
     idle_timeout: Option<Duration>,
     acknowledged: Acknowledged,
     refusals: Refusals,
-    /// `None` for a client that has attached, and does not report its demand.
-    clients: Mutex<BTreeMap<ClientId, Option<Weak<dyn Owners>>>>,
+    clients: Clients,
     in_flight: AtomicUsize,
     /// When the last request ended, in nanoseconds.
     last_used: AtomicU64,
     /// Until when background work goes on without a request, in nanoseconds.
     awake_until: AtomicU64,
-    calls: AtomicU64,
-    lost_before: Mutex<Option<SystemTime>>,
-    /// Spares a busy client the lock in `resumed`.
+    /// Somebody waits for `resumed`. Otherwise a request need not take that one's lock.
     has_sleepers: AtomicBool,
     resumed: Notify,
 }
@@ -93,69 +68,43 @@ impl Activity {
             idle_timeout,
             acknowledged,
             refusals: Refusals::default(),
-            clients: Mutex::default(),
+            clients: Clients::default(),
             in_flight: AtomicUsize::new(0),
             awake_until: AtomicU64::new(0),
-            calls: AtomicU64::new(0),
-            lost_before: Mutex::default(),
             has_sleepers: AtomicBool::new(false),
             resumed: Notify::new(),
         })))
     }
 
-    /// Notes a client. It counts as holding until it [reports](Self::report_from) its demand.
-    pub(crate) fn attach(&self, client: &ClientId) {
-        let mut clients = self.clients();
-        clients.retain(|_, owners| owners.as_ref().is_none_or(|it| it.strong_count() > 0));
-        clients.insert(client.clone(), None);
-        drop(clients);
-        drop(InUse::new(std::slice::from_ref(self)));
+    /// Adds `client`, which restarts the timer. Its attachment has these `events`.
+    pub(crate) fn attach(&self, client: ClientHandle, events: Events) -> Attachment {
+        self.add_client(client);
+        let runtime = self.runtime().cloned();
+        let placement = runtime.map_or(Placement::Caller, Placement::Thread);
+        let mut attachment = Attachment::new(events).with_placement(placement);
+        attachment.acknowledged = self.acknowledged().clone();
+        attachment.with_clock(self.0.clock.clone())
     }
 
-    pub(crate) fn report_from(&self, client: &ClientId, owners: Weak<dyn Owners>) {
-        self.clients().insert(client.clone(), Some(owners));
+    pub(crate) fn add_client(&self, client: ClientHandle) {
+        self.0.clients.attach(client);
+        drop(InUse::new(slice::from_ref(self)));
     }
 
-    /// Notes a call by the application, as opposed to a retry or a poll.
-    pub(crate) fn count_call(&self) {
-        self.0.calls.fetch_add(1, SeqCst);
-    }
-
-    pub(crate) fn calls(&self) -> u64 {
-        self.0.calls.load(SeqCst)
+    pub(crate) fn clients(&self) -> &Clients {
+        &self.0.clients
     }
 
     pub(crate) fn is_holding(&self) -> bool {
-        self.demand() == Demand::Holding
+        self.clients().demand() == Demand::Holding
     }
 
-    /// The most that a client could lose in a crash of the store.
-    pub(crate) fn stake(&self) -> Demand {
-        let stakes = self.reporting().into_iter().map(|it| it.stake());
-        stakes.max().unwrap_or(Demand::Nothing)
-    }
-
-    /// The lease to write again in front of a request about `owner` that is sent now. The store asks
-    /// at that moment, because a request that has waited for a connection may be about a guard that
-    /// has been released since.
-    pub(crate) fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {
-        let clients = self.reporting();
-        clients.iter().find_map(|it| it.reclaim(owner, is_release))
-    }
-
-    /// The time before which the store may have lost a write in a crash or a failover, on this client's
-    /// wall clock. The store sets it before it answers the first acquire after that loss.
-    pub(crate) fn lost_before(&self) -> MutexGuard<'_, Option<SystemTime>> {
-        (self.0.lost_before.lock()).unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn reporting(&self) -> Vec<Arc<dyn Owners>> {
-        let clients = self.clients();
-        clients
-            .values()
-            .flatten()
-            .filter_map(Weak::upgrade)
-            .collect()
+    /// [`track`] for a store with one timer.
+    pub(crate) fn track<'a, F: Future + Send + 'a>(
+        &'a self,
+        call: impl FnOnce() -> F + Send + 'a,
+    ) -> BoxFuture<'a, F::Output> {
+        track(slice::from_ref(self), call)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -213,7 +162,7 @@ impl Activity {
         tokio::select! { biased; () = self.until_active() => {} () = closed => {} }
     }
 
-    /// The findings that the URL acknowledges. They reach the client this way from any store.
+    /// The findings that the URL acknowledges.
     pub(crate) fn acknowledged(&self) -> &Acknowledged {
         &self.0.acknowledged
     }
@@ -231,7 +180,7 @@ impl Activity {
         let Some(runtime) = self.runtime() else {
             return request.await;
         };
-        let answer = run_on(runtime, Context::current().scope(request)).await;
+        let answer = run_on(runtime, request).await;
         answer.unwrap_or_else(|| Err(Failure::no_answer("the client's runtime has ended")))
     }
 
@@ -266,25 +215,26 @@ impl Activity {
         // Read first: a request sets `last_used` before it leaves.
         let is_in_use = self.0.in_flight.load(SeqCst) > 0;
         let left = Instant::from_nanos(self.0.last_used.load(SeqCst)).after(span) - self.now();
-        match left.is_zero() && (is_in_use || self.demand() > Demand::Nothing) {
+        match left.is_zero() && (is_in_use || self.clients().demand() > Demand::Nothing) {
             true => self.idle_after(),
             false => left,
         }
     }
+}
 
-    fn demand(&self) -> Demand {
-        let clients = Vec::from_iter(self.clients().values().cloned());
-        let demand = |owners: Option<Weak<dyn Owners>>| match owners {
-            Some(owners) => owners.upgrade().map_or(Demand::Nothing, |it| it.demand()),
-            None => Demand::Holding,
-        };
-        let greatest = clients.into_iter().map(demand).max();
-        greatest.unwrap_or(Demand::Holding)
-    }
-
-    fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientId, Option<Weak<dyn Owners>>>> {
-        (self.0.clients.lock()).unwrap_or_else(PoisonError::into_inner)
-    }
+/// Boxes a call of a built-in store, which keeps `activities` active while it is in flight. A connection
+/// that it opens belongs to the store's runtime, because a renewal may reuse it.
+pub(crate) fn track<'a, F: Future + Send + 'a>(
+    activities: &'a [Activity],
+    call: impl FnOnce() -> F + Send + 'a,
+) -> BoxFuture<'a, F::Output> {
+    runtime::boxed(
+        activities.first().and_then(Activity::runtime),
+        || async move {
+            let _in_use = InUse::new(activities);
+            call().await
+        },
+    )
 }
 
 impl Default for Activity {
@@ -322,9 +272,12 @@ impl Drop for InUse<'_> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::slice;
+    use std::sync::Mutex;
+
+    use leasehold_core::{ClientId, Name, Owner, Reclaim};
 
     use super::*;
+    use crate::backend::Owners;
 
     impl Owners for Mutex<Demand> {
         fn demand(&self) -> Demand {
@@ -340,8 +293,10 @@ pub(super) mod tests {
         }
     }
 
-    /// An activity in virtual time, and the demand of its only client.
-    pub(in crate::backend::common) fn reporting(demand: Demand) -> (Activity, Arc<Mutex<Demand>>) {
+    /// An activity in virtual time, and its only client with the demand that it reports.
+    pub(in crate::backend::common) fn reporting(
+        demand: Demand,
+    ) -> (Activity, Arc<Mutex<Demand>>, ClientHandle) {
         let timeout = Some(Duration::from_secs(60));
         let activity = Activity::new(
             Clock::virtual_time(),
@@ -350,8 +305,10 @@ pub(super) mod tests {
             None,
         );
         let demand = Arc::new(Mutex::new(demand));
-        activity.report_from(&ClientId::new(1), Arc::<Mutex<_>>::downgrade(&demand));
-        (activity, demand)
+        let client = ClientHandle::new(ClientId::new(1));
+        client.report_from(Arc::<Mutex<_>>::downgrade(&demand));
+        activity.add_client(client.clone());
+        (activity, demand, client)
     }
 
     async fn is_idle_an_hour_later(activity: &Activity) -> bool {
@@ -363,7 +320,7 @@ pub(super) mod tests {
     #[cfg(feature = "redlock")]
     #[tokio::test(start_paused = true)]
     async fn waking_does_not_postpone_the_idle_timeout() {
-        let (activity, _demand) = reporting(Demand::Nothing);
+        let (activity, _demand, _) = reporting(Demand::Nothing);
         let began = activity.now();
         for _ in 0..20 {
             activity.until_idle().await;
@@ -376,7 +333,7 @@ pub(super) mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_owner_a_request_and_an_unknown_client_each_keep_a_store_active() {
-        let (activity, demand) = reporting(Demand::Pending);
+        let (activity, demand, _) = reporting(Demand::Pending);
         assert!(!is_idle_an_hour_later(&activity).await);
         *demand.lock().unwrap() = Demand::Nothing;
         assert!(activity.is_idle());
@@ -390,7 +347,7 @@ pub(super) mod tests {
         activity.until_expired().await;
         assert_eq!((activity.now() - ended).as_secs(), 60);
 
-        activity.attach(&ClientId::new(2));
+        activity.add_client(ClientHandle::new(ClientId::new(2)));
         assert!(!is_idle_an_hour_later(&activity).await && activity.is_holding());
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use leasehold_core::Instant;
 
 use crate::{
-    backend::hedge::{self, Context},
+    backend::{CallContext, hedge},
     clock::Clock,
 };
 
@@ -48,8 +48,8 @@ impl Congestion {
     }
 
     /// Holds back a repeat for as long as slow replies arrive, unless it renews a lease.
-    pub(crate) async fn delay_repeat(&self, context: Context) {
-        while context.is_repeat && !context.is_urgent_repeat() && self.is_present() {
+    pub(crate) async fn delay_repeat(&self, cx: &CallContext) {
+        while cx.is_repeat() && !cx.is_urgent_repeat() && self.is_present() {
             Box::pin(self.clock.sleep_until(self.end())).await;
         }
     }
@@ -67,11 +67,14 @@ mod tests {
     async fn slow_replies_delay_a_repeat_unless_it_renews() {
         let clock = Clock::virtual_time();
         let congestion = Congestion::new(clock.clone());
-        let delay = async |latency, is_repeat, lifetime| {
-            let (begun, mut context) = (clock.now(), Context::default());
-            (context.is_repeat, context.lifetime) = (is_repeat, lifetime);
+        let delay = async |latency, is_repeat, ttl: Option<Duration>| {
+            let begun = clock.now();
+            let first = ttl.map_or(CallContext::NORMAL.clone(), |it| {
+                CallContext::NORMAL.urgent(it)
+            });
+            let cx = &if is_repeat { first.repeated() } else { first };
             congestion.record(Duration::from_millis(latency));
-            congestion.delay_repeat(context).await;
+            congestion.delay_repeat(cx).await;
             (clock.now() - begun).as_millis()
         };
         assert_eq!(delay(400, true, None).await, 0);

@@ -5,13 +5,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{congestion::Congestion, dials::DialLimiter};
-use crate::{
-    backend::hedge::{Context, Priority},
-    clock::Clock,
-};
+use crate::{backend::CallContext, clock::Clock};
 
-/// Bounds a pool's requests in flight and its dials. Each [`Priority`] has its own share of the
-/// requests, which silent ones of another cannot fill.
+/// Bounds a pool's requests in flight and its dials. First requests, repeats and urgent repeats have
+/// a share each, which silent requests of another kind cannot fill.
 #[derive(Debug)]
 pub(crate) struct Gate {
     limit: usize,
@@ -37,17 +34,17 @@ impl Gate {
     }
 
     /// Waits until the request may be sent: for congestion to end if it is a repeat, then for a slot.
-    pub(crate) async fn admit(&self, context: Context) -> SemaphorePermit<'_> {
-        self.congestion.delay_repeat(context).await;
-        self.slot(context).await
+    pub(crate) async fn admit(&self, cx: &CallContext) -> SemaphorePermit<'_> {
+        self.congestion.delay_repeat(cx).await;
+        self.slot(cx).await
     }
 
     /// Waits for a slot in the request's share.
-    pub(crate) async fn slot(&self, context: Context) -> SemaphorePermit<'_> {
-        let share = match context.priority() {
-            Priority::First => &self.first,
-            Priority::Repeat => &self.repeats,
-            Priority::UrgentRepeat => &self.urgent_repeats,
+    pub(crate) async fn slot(&self, cx: &CallContext) -> SemaphorePermit<'_> {
+        let share = match (cx.is_repeat(), cx.is_urgent()) {
+            (false, _) => &self.first,
+            (true, false) => &self.repeats,
+            (true, true) => &self.urgent_repeats,
         };
         let Ok(slot) = share.acquire().await else {
             unreachable!("the semaphores are never closed")

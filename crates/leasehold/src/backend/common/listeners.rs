@@ -24,7 +24,7 @@ impl Listeners {
         let mut listeners = self.lock();
         listeners.retain(|_, sender| !sender.is_closed());
         listeners.insert(client.clone(), sender);
-        events
+        events.into()
     }
 
     /// Tells those whom `event` is about. A client that does not read loses it: events are hints,

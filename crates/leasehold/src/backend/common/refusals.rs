@@ -85,7 +85,7 @@ impl Activity {
         self.admit_login_for(u64::MAX, server, password).await
     }
 
-    /// The same for a login that serves only the first so many [`calls`](Self::calls). Its password
+    /// The same for a login that serves only the first so many calls. Its password
     /// may be older than the later ones, so it must not use up their attempt.
     pub(crate) async fn admit_login_for<'a>(
         &'a self,
@@ -93,7 +93,7 @@ impl Activity {
         server: &'a str,
         password: impl Future<Output = Option<String>> + Send,
     ) -> Result<Login<'a>, Failure> {
-        let calls = || self.calls().min(calls);
+        let calls = || self.clients().calls().min(calls);
         let admit = |skips, turn| Login {
             activity: self,
             server,
@@ -249,13 +249,11 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+    use crate::backend::Demand;
     use crate::{
         backend::{
             Sent,
-            common::{
-                activity::{Demand, tests::reporting},
-                fetcher::Fetcher,
-            },
+            common::{activity::tests::reporting, fetcher::Fetcher},
         },
         clock::Clock,
     };
@@ -281,7 +279,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_waiter_is_refused_fewer_than_ten_times_in_any_three_minutes() {
         for (concurrent, changes_from) in [(1, 0), (8, 0), (1, 30), (8, 179), (3, 400), (1, 9999)] {
-            let (activity, _demand) = reporting(Demand::Pending);
+            let (activity, _demand, _) = reporting(Demand::Pending);
             let (mut first, mut seconds) = (Vec::new(), vec![0; concurrent]);
             for _ in 0..concurrent {
                 first.push(admit(&activity, "0").await.unwrap());
@@ -303,7 +301,7 @@ mod tests {
     async fn the_last_attempt_of_the_waiters_keeps_that_bound() {
         for concurrent in 1..=LIMIT {
             for changes_at in [0, 28, 100] {
-                let (activity, _demand) = reporting(Demand::Pending);
+                let (activity, _demand, client) = reporting(Demand::Pending);
                 let (mut first, mut refused) = (Vec::new(), concurrent);
                 for _ in 0..concurrent {
                     first.push(admit(&activity, "old").await.unwrap());
@@ -311,7 +309,7 @@ mod tests {
                 (first.into_iter()).for_each(|it| it.finish("old", Some(&refusal())));
                 for second in 1..=180 {
                     sleep(Duration::from_secs(1)).await;
-                    (second == 30).then(|| activity.count_call());
+                    (second == 30).then(|| client.count_call());
                     let password = if second > changes_at { "new" } else { "old" };
                     refused += usize::from(is_sent(&activity, password).await);
                 }
@@ -322,11 +320,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_changed_password_skips_one_pause_and_each_call_gets_an_attempt() {
-        let (activity, demand) = reporting(Demand::Pending);
+        let (activity, demand, client) = reporting(Demand::Pending);
         assert!(is_sent(&activity, "old").await && !is_sent(&activity, "old").await);
         assert!(is_sent(&activity, "new").await && !is_sent(&activity, "newer").await);
         for _ in 0..20 {
-            activity.count_call();
+            client.count_call();
             assert!(is_sent(&activity, "new").await && !is_sent(&activity, "new").await);
         }
         assert!(activity.admit_login("b", ready(None)).await.is_ok());
@@ -340,17 +338,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_earlier_login_leaves_a_new_call_its_attempt() {
-        let (activity, _demand) = reporting(Demand::Pending);
+        let (activity, _demand, client) = reporting(Demand::Pending);
         assert!(is_sent(&activity, "same").await);
-        let earlier = activity.admit_login_for(activity.calls(), "a", ready(None));
-        activity.count_call();
+        let earlier = activity.admit_login_for(activity.clients().calls(), "a", ready(None));
+        client.count_call();
         assert!(earlier.await.is_err());
         assert!(is_sent(&activity, "same").await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_holder_rarely_repeats_a_refused_password_while_its_source_is_running() {
-        let (activity, _demand) = reporting(Demand::Holding);
+        let (activity, _demand, _) = reporting(Demand::Holding);
         let source = Fetcher::new("the source".into(), Clock::virtual_time());
         let call = source.call(WINDOW, async || {
             sleep(Duration::from_millis(5050)).await;
@@ -368,9 +366,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_calls_share_a_successful_attempt() {
-        let (activity, _demand) = reporting(Demand::Pending);
+        let (activity, _demand, client) = reporting(Demand::Pending);
         assert!(is_sent(&activity, "same").await);
-        activity.count_call();
+        client.count_call();
         let first = admit(&activity, "same").await.unwrap();
         let succeeds = async {
             sleep(Duration::from_millis(10)).await;

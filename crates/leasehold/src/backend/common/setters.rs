@@ -23,7 +23,7 @@ macro_rules! config {
             pub(super) idle_timeout: Option<std::time::Duration>,
             pub(super) acknowledged: $crate::backend::common::warnings::Acknowledged,
             /// That of the store which is opened with it, after `activated`.
-            pub(super) activity: $crate::backend::Activity,
+            pub(super) activity: $crate::backend::common::activity::Activity,
             pub(super) placement: $crate::runtime::Placement,
             pub(super) clock: $crate::clock::Clock,
             pub(super) random: $crate::random::Random,
@@ -76,7 +76,7 @@ macro_rules! config {
                     self.password = self.password.map(|it| it.called_on(caller));
                 }
                 self.activity =
-                    $crate::backend::Activity::new(clock, self.idle_timeout, acknowledged, runtime);
+                    $crate::backend::common::activity::Activity::new(clock, self.idle_timeout, acknowledged, runtime);
                 self
             }
 

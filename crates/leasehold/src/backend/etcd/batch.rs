@@ -24,7 +24,7 @@ use super::{
     wire::{Op, RequestOp, TxnRequest, TxnResponse},
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{CallContext, Failure, Sent},
     task::spawn,
 };
 
@@ -75,7 +75,12 @@ impl<T: Transport> Batcher<T> {
 
     /// As [`Transport::txn`], for a transaction on one name that writes one key, which its first
     /// operation names.
-    pub(super) async fn txn(self: &Arc<Self>, name: &str, txn: &TxnRequest) -> Outcome {
+    pub(super) async fn txn(
+        self: &Arc<Self>,
+        cx: &CallContext,
+        name: &str,
+        txn: &TxnRequest,
+    ) -> Outcome {
         let turn = self.turns.try_acquire();
         let joined = turn.is_err().then(|| self.join(name, txn)).flatten();
         let sent = match joined {
@@ -85,7 +90,7 @@ impl<T: Transport> Batcher<T> {
                 Shared::Refused(sent) => sent,
             },
         };
-        match (self.store.txn(txn).await, sent) {
+        match (self.store.txn(cx, txn).await, sent) {
             (outcome, Sent::No) => outcome,
             (Ok(reply), _) => Ok(Reply {
                 repeated: true,
@@ -123,7 +128,9 @@ impl<T: Transport> Batcher<T> {
     async fn send(&self, mut parts: Vec<Part>) {
         if parts.len() < 2 {
             if let Some(Part { txn, reply, .. }) = parts.pop() {
-                let _ = reply.send(Shared::Ended(self.store.txn(&txn).await));
+                let _ = reply.send(Shared::Ended(
+                    self.store.txn(CallContext::NORMAL, &txn).await,
+                ));
             }
             return;
         }
@@ -143,7 +150,7 @@ impl<T: Transport> Batcher<T> {
             success,
             failure,
         };
-        let outcome = self.store.txn(&all).await;
+        let outcome = self.store.txn(CallContext::NORMAL, &all).await;
         for (at, reply) in replies.into_iter().enumerate() {
             let _ = reply.send(match &outcome {
                 Ok(all) => Shared::Ended(part_of(all, at)),

@@ -20,7 +20,7 @@ use super::{
     },
 };
 use crate::{
-    backend::{Failure, common::warnings, hedge::Context},
+    backend::{CallContext, Failure, common::warnings},
     clock::Clock,
     random::Random,
     task::JoinSet,
@@ -38,6 +38,7 @@ impl ClusterIds {
     /// Fails if the response of the host `at` is from another cluster than those of the others.
     pub(super) async fn check(
         &self,
+        cx: &CallContext,
         members: &Members,
         at: usize,
         header: Option<&Header>,
@@ -49,7 +50,7 @@ impl ClusterIds {
         // The other hosts may have a new ID too.
         let now = CancellationToken::new();
         now.cancel();
-        Box::pin(self.refresh(members, &now)).await?;
+        Box::pin(self.refresh(cx, members, &now)).await?;
         self.conflict(members).map_err(Failure::maybe_sent)
     }
 
@@ -58,6 +59,7 @@ impl ClusterIds {
     /// what is left of that timeout, which counts from `began`.
     pub(super) async fn compare(
         &self,
+        cx: &CallContext,
         members: &Members,
         began: Instant,
         read: impl Future<Output = Result<(), Failure>> + Send,
@@ -67,22 +69,23 @@ impl ClusterIds {
         }
         let start = CancellationToken::new();
         let read = async { read.await.map(|()| start.cancel()) };
-        let ((), answers) = tokio::try_join!(biased; read, self.refresh(members, &start))?;
+        let ((), answers) = tokio::try_join!(biased; read, self.refresh(cx, members, &start))?;
         self.conflict(members)?;
         let left = (patience(members) * 9).saturating_sub(Clock::system().now() - began);
-        compare_leases(members, &answers, left.max(patience(members))).await
+        compare_leases(cx, members, &answers, left.max(patience(members))).await
     }
 
     async fn refresh(
         &self,
+        cx: &CallContext,
         members: &Members,
         start: &CancellationToken,
     ) -> Result<Vec<(usize, Header)>, Failure> {
         let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
         for at in 0..members.config().members.len() {
             let (member, start) = (members.only(at)?, start.clone());
-            let header = async move { Some((at, identify_from(&member, &start).await?)) };
-            tasks.spawn(Context::current().scope(header));
+            let cx = cx.clone();
+            tasks.spawn(async move { Some((at, identify_from(&cx, &member, &start).await?)) });
         }
         let collect = async {
             while let Some(done) = tasks.join_next().await {
@@ -134,14 +137,18 @@ fn patience(members: &Members) -> Duration {
 
 /// Asks at once, and again after `start` if that failed or is still silent. An outage that ends before
 /// the start must not skip the comparison.
-async fn identify_from(member: &Members, start: &CancellationToken) -> Option<Header> {
+async fn identify_from(
+    cx: &CallContext,
+    member: &Members,
+    start: &CancellationToken,
+) -> Option<Header> {
     let again = async |delay| {
         start.cancelled().await;
         sleep(delay).await;
-        identify(member).await
+        identify(cx, member).await
     };
     let header = tokio::select! { biased;
-        header = identify(member) => header,
+        header = identify(cx, member) => header,
         Some(header) = again(patience(member) / 4) => Some(header),
     };
     match header {
@@ -151,14 +158,14 @@ async fn identify_from(member: &Members, start: &CancellationToken) -> Option<He
 }
 
 /// A response header of `member`. A login is slow, and most versions tell their status without.
-async fn identify(member: &Members) -> Option<Header> {
+async fn identify(cx: &CallContext, member: &Members) -> Option<Header> {
     let anonymous = member.anonymous().ok()?;
-    match anonymous.call(rpc::STATUS, &StatusRequest {}).await {
+    match anonymous.call(cx, rpc::STATUS, &StatusRequest {}).await {
         Ok(Reply::<StatusResponse> { value, .. }) => value.header,
         Err(CallError::Failed(failure)) if failure.is_transient() => None,
         Err(_) => {
             let read = empty_read(&member.config().prefix);
-            let reply: Reply<RangeResponse> = member.call(rpc::RANGE, &read).await.ok()?;
+            let reply: Reply<RangeResponse> = member.call(cx, rpc::RANGE, &read).await.ok()?;
             reply.value.header
         }
     }
@@ -170,6 +177,7 @@ async fn identify(member: &Members) -> Option<Header> {
 /// Without a result in `limit` it only warns, because the addresses of one member must stay usable
 /// while it is slow or full.
 async fn compare_leases(
+    cx: &CallContext,
     members: &Members,
     answers: &[(usize, Header)],
     limit: Duration,
@@ -185,10 +193,11 @@ async fn compare_leases(
         // All pairs, so that a stalled host does not hide that two others are separate.
         for &(second, _, ref other) in hosts[..index].iter().filter(|it| it.1 == member) {
             let pair = (Arc::clone(host), Arc::clone(other));
-            tasks.spawn(Context::current().scope(async move {
-                let outcome = timeout(limit, share_a_lease(&pair.0, &pair.1)).await;
+            let cx = cx.clone();
+            tasks.spawn(async move {
+                let outcome = timeout(limit, share_a_lease(&cx, &pair.0, &pair.1)).await;
                 (first, second, outcome)
-            }));
+            });
         }
     }
     while let Some(Ok((first, second, outcome))) = tasks.join_next().await {
@@ -226,25 +235,25 @@ impl Host {
 }
 
 /// Revokes at `second` a lease that `first` granted.
-async fn share_a_lease(first: &Host, second: &Host) -> Result<(), CallError> {
-    let id = match grant_unique(first).await {
+async fn share_a_lease(cx: &CallContext, first: &Host, second: &Host) -> Result<(), CallError> {
+    let id = match grant_unique(cx, first).await {
         Ok(id) => id,
         // After a lost reply, etcd refuses the call's own retry, because the ID exists.
-        Err(_) => grant_unique(first).await?,
+        Err(_) => grant_unique(cx, first).await?,
     };
     let request = RevokeRequest { id };
     let _: Reply<RevokeResponse> = second
-        .run(second.client.call(rpc::REVOKE, &request))
+        .run(second.client.call(cx, rpc::REVOKE, &request))
         .await?;
     Ok(())
 }
 
 /// Grants a lease with a random ID. Servers count IDs up from their member ID and start time, so an
 /// ID that one of them chose could be that of a holder's lease on the other.
-async fn grant_unique(host: &Host) -> Result<i64, CallError> {
+async fn grant_unique(cx: &CallContext, host: &Host) -> Result<i64, CallError> {
     let id = (Random::system().bits() >> 1).cast_signed();
     let request = GrantRequest { ttl: 60, id };
-    let lease: Reply<GrantResponse> = host.run(host.client.call(rpc::GRANT, &request)).await?;
+    let lease: Reply<GrantResponse> = host.run(host.client.call(cx, rpc::GRANT, &request)).await?;
     Ok(lease.value.id)
 }
 

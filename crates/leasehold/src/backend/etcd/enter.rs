@@ -13,7 +13,7 @@ use super::{
     wire::{RangeRequest, TxnRequest, TxnResponse},
 };
 use crate::backend::{
-    Failure, Sent,
+    CallContext, Failure, Sent,
     ordered_queue::{Entered, Entry, EntryValue, New, On, Queue, QueueStore, Who, unique},
 };
 
@@ -24,6 +24,7 @@ impl<T: Transport> Keys<T> {
     /// One transaction creates all, on condition that nobody is there, or came since.
     pub(super) async fn create_entries(
         &self,
+        cx: &CallContext,
         new: &[New<EntryLeases>],
         on: On<'_>,
     ) -> Result<Entered, Failure> {
@@ -35,7 +36,7 @@ impl<T: Transport> Keys<T> {
         if matches!(on, On::Since(seen) if is_key_taken(seen, new)) {
             return Ok(Entered::Orphaned);
         }
-        let answer = self.submit(new, &self.entry_into(new, on)).await?;
+        let answer = self.submit(cx, new, &self.entry_into(new, on)).await?;
         let now = revision(answer.header.as_ref())?;
         let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
         let mut queues = self.queues_after(new, &names, on, &answer, now)?;
@@ -51,7 +52,7 @@ impl<T: Transport> Keys<T> {
         if let On::Since(seen) = on
             && !queues.iter().zip(seen).any(has_newcomer)
         {
-            queues = Box::pin(self.append(new, &names)).await?;
+            queues = Box::pin(self.append(cx, new, &names)).await?;
         }
         let own = |(queue, new): (&Queue, &New<EntryLeases>)| {
             let mut entries = queue.entries.iter();
@@ -62,7 +63,7 @@ impl<T: Transport> Keys<T> {
             match new.session.settle(own.session) {
                 Ok(None) => {}
                 Ok(Some(other)) => {
-                    let left = self.leases.retire(&*self.store, other).await;
+                    let left = self.leases.retire(cx, &*self.store, other).await;
                     left.map_err(Failure::maybe_sent)?;
                 }
                 Err(()) => return Ok(Entered::Orphaned),
@@ -77,12 +78,13 @@ impl<T: Transport> Keys<T> {
     /// Sends a transaction that may create these entries.
     async fn submit(
         &self,
+        cx: &CallContext,
         new: &[New<EntryLeases>],
         txn: &TxnRequest,
     ) -> Result<TxnResponse, Failure> {
         let answer = match new {
-            [one] => self.batcher.txn(one.name.as_str(), txn).await,
-            _ => self.store.txn(txn).await,
+            [one] => self.batcher.txn(cx, one.name.as_str(), txn).await,
+            _ => self.store.txn(cx, txn).await,
         };
         let is_unclear = match &answer {
             Ok(answer) => answer.repeated,
@@ -104,6 +106,7 @@ impl<T: Transport> Keys<T> {
     /// Creates the entries whoever is in front, and reads their queues.
     async fn append(
         &self,
+        cx: &CallContext,
         new: &[New<EntryLeases>],
         names: &[Name],
     ) -> Result<Vec<Queue>, Failure> {
@@ -114,8 +117,11 @@ impl<T: Transport> Keys<T> {
             txn.compare.push(created_at(&key, 0));
             txn.success.push(put(&key, value, new.session.whole.id()));
         }
-        self.submit(new, &txn).await?;
-        let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
+        self.submit(cx, new, &txn).await?;
+        let queues = self
+            .read(cx, names, false)
+            .await
+            .map_err(Failure::maybe_sent)?;
         let is_in = |(queue, new): (&Queue, &New<EntryLeases>)| {
             queue.entries.iter().any(|it| it.is_of(&new.value.owner))
         };

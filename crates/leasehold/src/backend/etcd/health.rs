@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure,
+        CallContext, Failure,
         common::warnings,
         health::{Check, Finding},
     },
@@ -94,18 +94,18 @@ const NO_LEASE: i64 = -1;
 
 /// Sees that a majority answers, that this user may read, that the hosts are one cluster and that
 /// leases can be renewed. Logs what the version is known to break.
-pub(super) async fn check(store: &Store) -> Result<(), Failure> {
+pub(super) async fn check(cx: &CallContext, store: &Store) -> Result<(), Failure> {
     let (members, began) = (&store.members, Clock::system().now());
-    members.first_login().await?;
+    members.first_login(cx).await?;
     let renewal = async {
-        store.keep_alive(&[]).await?;
+        store.keep_alive(cx, &[]).await?;
         match store.is_proxied() {
-            true => check_proxy(store).await,
+            true => check_proxy(cx, store).await,
             false => Ok(()),
         }
     };
-    let hosts = Box::pin(store.clusters.compare(members, began, ping(store)));
-    let others = async { Ok(join!(status(members), renewal)) };
+    let hosts = Box::pin(store.clusters.compare(cx, members, began, ping(cx, store)));
+    let others = async { Ok(join!(status(cx, members), renewal)) };
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
@@ -125,8 +125,8 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
 
 /// The gRPC proxy sends keepalives without the client's auth token, and retries them in silence. The
 /// releases that demand a token for them also demand one for a lease's TTL, which fails at once.
-async fn check_proxy(store: &Store) -> Result<(), Failure> {
-    store.times_to_live(&[NO_LEASE]).await?;
+async fn check_proxy(cx: &CallContext, store: &Store) -> Result<(), Failure> {
+    store.times_to_live(cx, &[NO_LEASE]).await?;
     if store.members.config().username.is_none() {
         return Ok(());
     }
@@ -135,7 +135,7 @@ async fn check_proxy(store: &Store) -> Result<(), Failure> {
         TimeToLiveRequest { id: NO_LEASE },
     );
     let reply: Result<Reply<TimeToLiveResponse>, _> =
-        anonymous.call(rpc::TIME_TO_LIVE, &request).await;
+        anonymous.call(cx, rpc::TIME_TO_LIVE, &request).await;
     match reply.map_err(Failure::from) {
         Err(failure) if failure.kind() == ErrorKind::Denied => Err(Failure::unsupported(
             "etcd's gRPC proxy cannot renew leases on this cluster, because it omits the auth token",
@@ -146,20 +146,20 @@ async fn check_proxy(store: &Store) -> Result<(), Failure> {
 }
 
 /// A linearizable read, which needs a quorum.
-pub(super) async fn ping(store: &Store) -> Result<(), Failure> {
-    store.range(&empty_read(&store.prefix)).await?;
+pub(super) async fn ping(cx: &CallContext, store: &Store) -> Result<(), Failure> {
+    store.range(cx, &empty_read(&store.prefix)).await?;
     Ok(())
 }
 
 /// What each member says of itself, and what the optional RPCs do.
-pub(super) async fn examine(keys: &Keys<Store>) -> Vec<Finding> {
+pub(super) async fn examine(cx: &CallContext, keys: &Keys<Store>) -> Vec<Finding> {
     let store = &keys.store;
     let (mut findings, quorum, compaction, watch, leases) = join!(
         each_member(&store.members),
-        quorum(&store.members),
-        compaction(store),
+        quorum(cx, &store.members),
+        compaction(cx, store),
         watch(keys),
-        lease_rpcs(store),
+        lease_rpcs(cx, store),
     );
     findings.extend([quorum, compaction, watch].into_iter().chain(leases));
     findings.extend(store.is_proxied().then(|| PROXY.good("etcd's gRPC proxy")));
@@ -170,7 +170,12 @@ async fn each_member(members: &Arc<Members>) -> Vec<Finding> {
     let (config, mut tasks) = (members.config(), JoinSet::new());
     for at in 0..config.members.len() {
         let only = members.only(at);
-        tasks.spawn(async move { (at, async { status(&*only?).await }.await) });
+        tasks.spawn(async move {
+            (
+                at,
+                async { status(CallContext::NORMAL, &*only?).await }.await,
+            )
+        });
     }
     let mut statuses = tasks.join_all().await;
     statuses.sort_by_key(|it| it.0);
@@ -236,9 +241,10 @@ fn quota(status: &StatusResponse) -> Finding {
     }
 }
 
-async fn quorum(members: &Members) -> Finding {
-    let list: Result<Reply<MemberListResponse>, _> =
-        members.call(rpc::MEMBER_LIST, &MemberListRequest {}).await;
+async fn quorum(cx: &CallContext, members: &Members) -> Finding {
+    let list: Result<Reply<MemberListResponse>, _> = members
+        .call(cx, rpc::MEMBER_LIST, &MemberListRequest {})
+        .await;
     let list = match list {
         Ok(list) => list.value.members,
         Err(call_error) => return unreadable(QUORUM, &call_error.into()),
@@ -251,12 +257,12 @@ async fn quorum(members: &Members) -> Finding {
 }
 
 /// Clients cannot read the setting, only whether the first revision still exists.
-async fn compaction(store: &Store) -> Finding {
+async fn compaction(cx: &CallContext, store: &Store) -> Finding {
     let first = RangeRequest {
         revision: 1,
         ..empty_read(&store.prefix)
     };
-    let revisions = match store.range(&first).await {
+    let revisions = match store.range(cx, &first).await {
         Err(CallError::Compacted) => return COMPACTION.good("the history has been compacted"),
         Err(call_error) => return unreadable(COMPACTION, &call_error.into()),
         Ok(answer) => revision(answer.header.as_ref()).unwrap_or(0),
@@ -279,15 +285,15 @@ async fn watch(keys: &Keys<Store>) -> Finding {
     }
 }
 
-async fn lease_rpcs(store: &Store) -> [Finding; 2] {
+async fn lease_rpcs(cx: &CallContext, store: &Store) -> [Finding; 2] {
     let revoke = async {
         let request = RevokeRequest { id: NO_LEASE };
-        match store.members.call(rpc::REVOKE, &request).await {
+        match store.members.call(cx, rpc::REVOKE, &request).await {
             Ok(Reply::<RevokeResponse> { .. }) | Err(CallError::LeaseGone) => Ok(()),
             Err(call_error) => Err(Failure::from(call_error)),
         }
     };
-    let (revoke, ttl) = join!(revoke, store.times_to_live(&[NO_LEASE]));
+    let (revoke, ttl) = join!(revoke, store.times_to_live(cx, &[NO_LEASE]));
     [(REVOKE, revoke), (TIME_TO_LIVE, ttl.map(drop))].map(|(check, outcome)| match outcome {
         Ok(()) => check.good("available"),
         Err(failure) if failure.kind() == ErrorKind::Unsupported => check.risk(failure.message()),

@@ -16,7 +16,7 @@ use super::{
     wire::{KeyValue, RangeRequest, TxnRequest},
 };
 use crate::{
-    backend::{Failure, ordered_queue::Queue},
+    backend::{CallContext, Failure, ordered_queue::Queue},
     error::ErrorKind,
 };
 
@@ -32,6 +32,7 @@ pub(super) const LATEST: i64 = 0;
 /// All pages are read at the revision of the first, so a name is on exactly one of them: that of
 /// its first key. Names that lie below another (`a/b` and `a`) have their keys in between.
 pub(super) async fn list(
+    cx: &CallContext,
     keys: &Keys<impl Transport>,
     prefix: &str,
     after: Option<&str>,
@@ -45,10 +46,10 @@ pub(super) async fn list(
         revision: cursor.as_ref().map_or(LATEST, |cursor| cursor.revision),
         ..RangeRequest::default()
     };
-    let answer = match keys.store.range(&range).await {
+    let answer = match keys.store.range(cx, &range).await {
         Err(CallError::Compacted) => {
             range.revision = LATEST;
-            keys.store.range(&range).await?
+            keys.store.range(cx, &range).await?
         }
         answer => answer?,
     };
@@ -72,8 +73,8 @@ pub(super) async fn list(
             .filter(|_| answer.more)
             .map(|kv| &kv.key[..]),
     };
-    let mut queues = queues(keys, prefix, at, &answer.kvs, &seen).await?;
-    add_remaining_times(keys, &mut queues).await?;
+    let mut queues = queues(cx, keys, prefix, at, &answer.kvs, &seen).await?;
+    add_remaining_times(cx, keys, &mut queues).await?;
     Ok((queues, next))
 }
 
@@ -95,6 +96,7 @@ impl Window<'_> {
 
 /// The queues of those names whose first key is on this page.
 async fn queues(
+    cx: &CallContext,
     keys: &Keys<impl Transport>,
     prefix: &str,
     at: i64,
@@ -117,7 +119,7 @@ async fn queues(
             partial.push(name);
         }
     }
-    for queue in read_queues(keys, &partial, at).await? {
+    for queue in read_queues(cx, keys, &partial, at).await? {
         let first = queue.entries.iter().map(|entry| entry.key.as_bytes()).min();
         if first.is_some_and(|first| first >= seen.from) {
             queues.push(queue);
@@ -129,6 +131,7 @@ async fn queues(
 
 /// The queues of `names` at revision `at`, which may be [`LATEST`].
 pub(super) async fn read_queues(
+    cx: &CallContext,
     keys: &Keys<impl Transport>,
     names: &[&str],
     at: i64,
@@ -144,7 +147,7 @@ pub(super) async fn read_queues(
             success: names.iter().map(range).collect(),
             ..TxnRequest::default()
         };
-        let answer = keys.store.txn(&txn).await?.value;
+        let answer = keys.store.txn(cx, &txn).await?.value;
         let at = match at {
             LATEST => revision(answer.header.as_ref())?,
             fixed => fixed,
@@ -189,18 +192,19 @@ impl Cursor {
 /// Fills in the remaining time of each entry. If a lease is gone, its entry has ended or moved to
 /// another lease since it was read, so that queue is read once more.
 pub(super) async fn add_remaining_times(
+    cx: &CallContext,
     keys: &Keys<impl Transport>,
     queues: &mut [Queue],
 ) -> Result<(), Failure> {
-    let gone = ask_leases(&*keys.store, queues).await?;
+    let gone = ask_leases(cx, &*keys.store, queues).await?;
     let is_stale = |queue: &&mut Queue| queue.entries.iter().any(|it| gone.contains(&it.session));
     let stale: Vec<&mut Queue> = queues.iter_mut().filter(is_stale).collect();
     if stale.is_empty() {
         return Ok(());
     }
     let names: Vec<&str> = stale.iter().map(|queue| queue.name.as_str()).collect();
-    let mut current = read_queues(keys, &names, LATEST).await?;
-    ask_leases(&*keys.store, &mut current).await?;
+    let mut current = read_queues(cx, keys, &names, LATEST).await?;
+    ask_leases(cx, &*keys.store, &mut current).await?;
     for (stale, current) in stale.into_iter().zip(current) {
         *stale = current;
     }
@@ -209,6 +213,7 @@ pub(super) async fn add_remaining_times(
 
 /// Gives each entry the remaining time of its lease, and returns the leases that are gone.
 async fn ask_leases(
+    cx: &CallContext,
     store: &impl Transport,
     queues: &mut [Queue],
 ) -> Result<BTreeSet<i64>, Failure> {
@@ -218,7 +223,7 @@ async fn ask_leases(
         .filter(|&it| it != 0)
         .collect();
     let leases = Vec::from_iter(leases);
-    let answers = match store.times_to_live(&leases).await {
+    let answers = match store.times_to_live(cx, &leases).await {
         Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(BTreeSet::new()),
         answers => answers?,
     };

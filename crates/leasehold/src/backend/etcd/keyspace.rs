@@ -10,7 +10,10 @@ use super::{
     transport::Transport as _,
     wire::{KeyValue, TxnRequest, TxnResponse},
 };
-use crate::{backend::Failure, clock::Clock};
+use crate::{
+    backend::{CallContext, Failure},
+    clock::Clock,
+};
 
 /// The keys of an etcd, each with a mark that is written together with it.
 #[derive(Debug)]
@@ -31,11 +34,16 @@ impl Keyspace {
     /// Checks that a member responds.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
         let (store, began) = (Store::new(config)?, Clock::system().now());
-        store.members.first_login().await?;
+        store.members.first_login(CallContext::NORMAL).await?;
         let keyspace = Self { store };
         let read = async { keyspace.read("~").await.map(drop) };
         let store = &keyspace.store;
-        Box::pin(store.clusters.compare(&store.members, began, read)).await?;
+        Box::pin(
+            store
+                .clusters
+                .compare(CallContext::NORMAL, &store.members, began, read),
+        )
+        .await?;
         Ok(keyspace)
     }
 
@@ -92,6 +100,6 @@ impl Keyspace {
     }
 
     async fn transact(&self, txn: &TxnRequest) -> Result<TxnResponse, Failure> {
-        Ok(self.store.txn(txn).await?.value)
+        Ok(self.store.txn(CallContext::NORMAL, txn).await?.value)
     }
 }

@@ -9,10 +9,10 @@ use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
 use super::{store::txn_of, wire::TxnResponse};
-use crate::{backend, task::spawn};
+use crate::{backend::BoxFuture, task::spawn};
 
 /// A try that has had no response yet. Dropping it cancels the request.
-pub(super) type Pending<T> = backend::Reply<'static, Result<T, Status>>;
+pub(super) type Pending<T> = BoxFuture<'static, Result<T, Status>>;
 
 /// A reply that may still arrive. Dropping the last clone cancels its request.
 #[derive(Clone, Debug)]

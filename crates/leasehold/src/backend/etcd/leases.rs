@@ -23,7 +23,7 @@ use tokio::{sync::mpsc, try_join};
 
 use super::{lease_limit::LeaseLimit, revoker::Abandoned, transport::Transport};
 use crate::{
-    backend::{Failure, Sent, ordered_queue::Session},
+    backend::{CallContext, Failure, Sent, ordered_queue::Session},
     clock::Clock,
     error::ErrorKind,
 };
@@ -206,6 +206,7 @@ impl Leases {
     /// `give_up` completes first, and then keeps what it has got for the next caller.
     pub(super) async fn obtain_within_limit(
         &self,
+        cx: &CallContext,
         store: &impl Transport,
         clock: &Clock,
         ttl: Ttl,
@@ -226,7 +227,7 @@ impl Leases {
                 return Ok(pair);
             }
             let sent = clock.now();
-            let pair = self.obtain(store, clock, ttl, waiting).await;
+            let pair = self.obtain(cx, store, clock, ttl, waiting).await;
             permit.finish(pair.is_ok().then(|| clock.now() - sent));
             // An empty lease needs no withdrawal. A try still makes one, because it waits for that
             // before its only retry, and so outlasts an election.
@@ -261,15 +262,16 @@ impl Leases {
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
     pub(super) async fn obtain(
         &self,
+        cx: &CallContext,
         store: &impl Transport,
         clock: &Clock,
         ttl: Ttl,
         waiting: Option<Ttl>,
     ) -> Result<EntryLeases, Failure> {
-        let whole = self.lease(store, clock, ttl);
+        let whole = self.lease(cx, store, clock, ttl);
         let waiting = async {
             match waiting.filter(|waiting| *waiting < ttl) {
-                Some(waiting) => self.lease(store, clock, waiting).await.map(Some),
+                Some(waiting) => self.lease(cx, store, clock, waiting).await.map(Some),
                 None => Ok(None),
             }
         };
@@ -287,6 +289,7 @@ impl Leases {
     /// A lease for `ttl`: the last that was returned, or a new one.
     async fn lease(
         &self,
+        cx: &CallContext,
         store: &impl Transport,
         clock: &Clock,
         ttl: Ttl,
@@ -297,7 +300,7 @@ impl Leases {
         let seconds = seconds(ttl);
         let sent = clock.now();
         let asked = i64::try_from(lease_length(seconds)).unwrap_or(i64::MAX);
-        let (id, granted) = store.grant(asked).await?;
+        let (id, granted) = store.grant(cx, asked).await?;
         if u64::try_from(granted).is_ok_and(|granted| granted < seconds) {
             let message = format!("etcd gives a lease of {granted} s where {seconds} s are needed");
             return Err(Failure::new(ErrorKind::Protocol, Sent::No, message));
@@ -321,6 +324,7 @@ impl Leases {
     /// all if there is no `since`; which of them live.
     pub(super) async fn keep(
         &self,
+        cx: &CallContext,
         store: &impl Transport,
         clock: &Clock,
         pairs: &[EntryLeases],
@@ -335,7 +339,7 @@ impl Leases {
         if !old.is_empty() {
             let sent = clock.now();
             let ids: Vec<i64> = old.iter().map(Lease::id).collect();
-            let left = store.keep_alive(&ids).await?;
+            let left = store.keep_alive(cx, &ids).await?;
             let mut is_short = false;
             for (lease, left) in old.into_iter().zip(left) {
                 // A later keepalive may have been answered first.
@@ -357,9 +361,14 @@ impl Leases {
     }
 
     /// Nothing known hangs on the lease: it is for the next, unless something may still come.
-    pub(super) async fn retire(&self, store: &impl Transport, lease: Lease) -> Result<(), Failure> {
+    pub(super) async fn retire(
+        &self,
+        cx: &CallContext,
+        store: &impl Transport,
+        lease: Lease,
+    ) -> Result<(), Failure> {
         if lease.0.is_tainted.load(Ordering::Relaxed) {
-            store.revoke(lease.id()).await?;
+            store.revoke(cx, lease.id()).await?;
             lease.end();
             lease.0.is_tainted.store(false, Ordering::Relaxed);
             return Ok(());
@@ -423,67 +432,4 @@ fn seconds(ttl: Ttl) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn lease(ttl: i64, length: i64) -> Lease {
-        let (clock, id, ttl, length) = (Clock::system(), 1, span(ttl), span(length));
-        let all = Leases::new(mpsc::unbounded_channel().0);
-        all.begin(Terms { id, ttl, length }, clock.now().after(length), &clock)
-    }
-
-    #[test]
-    fn b03_seconds_are_rounded_up() {
-        for (millis, expected) in [(100, 2), (1999, 2), (2000, 2), (2001, 3), (30_000, 30)] {
-            assert_eq!(seconds(Ttl::from_millis(millis).unwrap()), expected);
-        }
-    }
-
-    #[test]
-    fn what_a_server_adds_to_a_lease_is_told() {
-        let told = |left, ttl| told(Duration::from_secs(left), Ttl::from_millis(ttl).unwrap());
-        let cases = [
-            (33, 30_000, 30),
-            (20, 30_000, 20),
-            (4, 3_000, 3),
-            (15, 2_000, 15),
-        ];
-        for (left, ttl, expected) in cases {
-            assert_eq!(told(left, ttl), Duration::from_secs(expected));
-        }
-    }
-
-    /// In an outage, the failure of a transaction would hide that of a lease request.
-    #[tokio::test]
-    async fn a_lease_request_that_fails_confirms_nothing() {
-        use crate::backend::etcd::{Config, store::Store};
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let config = Config::from_url(&format!("etcd://{}", socket.local_addr().unwrap())).unwrap();
-        let store = Store::new(&config).unwrap();
-        let (all, clock) = (Leases::new(mpsc::unbounded_channel().0), Clock::system());
-        all.retire(&store, lease(600, 660)).await.unwrap();
-        let pair = || all.obtain(&store, &clock, Ttl::clamped(span(600)), None);
-        let pairs = [pair().await.unwrap()];
-        let lease = pairs[0].lease();
-        let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
-        all.keep(&store, &clock, &pairs, Some(later))
-            .await
-            .unwrap_err();
-        store.times_to_live(&[1]).await.unwrap_err();
-        lease.taint();
-        all.retire(&store, lease.clone()).await.unwrap_err();
-        pair().await.unwrap_err();
-        assert_eq!(*lease.kept(), kept);
-    }
-
-    #[test]
-    fn a_lease_ends_for_us_no_later_than_in_the_store() {
-        assert!(lease(0, 0).is_over());
-        let lease = lease(27, 30);
-        let end_in_the_store = Clock::system().now().after(span(30));
-        assert!(*lease.kept() <= Some(end_in_the_store) && !lease.is_over());
-        lease.end();
-        assert!(lease.is_over());
-    }
-}
+mod tests;

@@ -29,7 +29,7 @@ use super::{
     wire::{StatusRequest, StatusResponse},
 };
 use crate::{
-    backend::{Activity, Failure, hedge::Context},
+    backend::{CallContext, Failure, common::activity::Activity},
     clock::Clock,
     task::spawn,
 };
@@ -102,13 +102,13 @@ impl Members {
 
     /// Logs in if there is a user. It first asks the password's source, which may need longer than
     /// a call may take.
-    pub(super) async fn first_login(&self) -> Result<(), Failure> {
+    pub(super) async fn first_login(&self, cx: &CallContext) -> Result<(), Failure> {
         self.logins.fetch_password().await?;
         let once = |limit| async move {
             self.logins.auth_token(limit).await?;
             Ok(Ok(((), self.router.route())))
         };
-        self.retrying(once).await?;
+        self.retrying(cx, once).await?;
         Ok(())
     }
 
@@ -116,6 +116,7 @@ impl Members {
     /// what may be executed twice only.
     pub(super) async fn call<Q, A>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         request: &Q,
     ) -> Result<Reply<A>, CallError>
@@ -123,12 +124,13 @@ impl Members {
         Q: Message + Clone + Default + 'static,
         A: Message + Default + 'static,
     {
-        Ok(self.routed(path, request).await?.0)
+        Ok(self.routed(cx, path, request).await?.0)
     }
 
     /// As [`call`](Self::call), with the member that answered.
     pub(super) async fn routed<Q, A>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         request: &Q,
     ) -> Result<(Reply<A>, Route), CallError>
@@ -144,10 +146,10 @@ impl Members {
             self.authorized(request.clone(), limit, move |request| {
                 tries.fetch_add(1, Relaxed);
                 let keep = |pending| *lock(overtaken) = Some(pending);
-                self.router.unary(path, request, limit, keep)
+                self.router.unary(cx, path, request, limit, keep)
             })
         };
-        let (mut reply, route) = self.retrying(once).await?;
+        let (mut reply, route) = self.retrying(cx, once).await?;
         let first = lock(overtaken).take().filter(|_| tries.load(Relaxed) == 2);
         reply.first = first.map(|it| LateReply::within(end - clock.now(), it));
         Ok((reply, route))
@@ -158,6 +160,7 @@ impl Members {
     /// a half-close.
     pub(super) async fn exchange<Q, A>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         requests: &[Q],
         half_close: HalfClose,
@@ -185,18 +188,19 @@ impl Members {
             };
             let send = |request| {
                 let all = move |grpc, path| all(request, grpc, path);
-                self.router.send(path, limit, all, drop)
+                self.router.send(cx, path, limit, all, drop)
             };
             let outcome = self.authorized(outgoing, limit, send).await;
             drop(sender);
             outcome
         };
-        Ok(self.retrying(once).await?.0.value)
+        Ok(self.retrying(cx, once).await?.0.value)
     }
 
     /// Opens a stream. Its first message must be in `requests` already, or the call never returns.
     pub(super) async fn stream<Q, A>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         requests: Outgoing<Q>,
     ) -> Result<(Streaming<A>, Route), Failure>
@@ -210,7 +214,7 @@ impl Members {
                 let codec = ProstCodec::<Q, A>::default();
                 Ok(grpc.streaming(request, path, codec).await?.into_inner())
             };
-            self.router.send(path, limit / 2, open, drop)
+            self.router.send(cx, path, limit / 2, open, drop)
         };
         let opened = timeout(limit, self.authorized(requests, limit, send)).await;
         let opened = opened.map_err(|_| failure::no_answer())??;
@@ -220,9 +224,10 @@ impl Members {
     /// Repeats `once`, which gets [`Tries::limit`], while another member or login may do better.
     async fn retrying<A: Send, F: Future<Output = Outcome<A>> + Send>(
         &self,
+        cx: &CallContext,
         once: impl Fn(Duration) -> F + Send,
     ) -> Result<(Reply<A>, Route), CallError> {
-        let mut tries = Tries::new(self.config());
+        let mut tries = Tries::new(cx, self.config());
         let all = async move {
             loop {
                 let outcome = Box::pin(once(tries.limit)).await;
@@ -232,15 +237,10 @@ impl Members {
             }
         };
         let answer = tokio::select! { biased;
-            answer = timeout(self.timeout(), all) => answer,
-            never = self.router.end_hold_down_if_overdue() => match never {},
+            answer = timeout(cx.timeout(self.config().call_timeout), all) => answer,
+            never = self.router.end_hold_down_if_overdue(cx) => match never {},
         };
         answer.unwrap_or_else(|_| Err(failure::no_answer().into()))
-    }
-
-    /// How long a call may take, with all its tries.
-    pub(super) fn timeout(&self) -> Duration {
-        Context::current().timeout(self.config().call_timeout)
     }
 
     /// Makes one try with the auth token, after a login if there is none.
@@ -282,8 +282,9 @@ async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>, acti
             return;
         };
         if is_due {
-            let _: Result<Reply<StatusResponse>, _> =
-                members.call(rpc::STATUS, &StatusRequest {}).await;
+            let _: Result<Reply<StatusResponse>, _> = members
+                .call(CallContext::NORMAL, rpc::STATUS, &StatusRequest {})
+                .await;
         }
     }
 }

@@ -31,8 +31,8 @@ pub(crate) use self::keyspace::Keyspace;
 use self::{queue_store::Keys, store::Store};
 use crate::{
     backend::{
-        self, Activity, Backend, Capabilities, Failure, Finding,
-        hedge::Context,
+        self, Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Failure,
+        Finding,
         ordered_queue::{self, OrderedQueue},
     },
     clock::Clock,
@@ -99,7 +99,8 @@ impl Etcd {
     async fn open(config: Config) -> Result<Self, Failure> {
         let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;
-        let check = Context::connecting(limit).scope(health::check(&store));
+        let cx = &CallContext::connecting(limit);
+        let check = health::check(cx, &store);
         let answer = tokio::time::timeout(limit, Box::pin(check)).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (ordered, watch_task) = transport::start(Arc::clone(&store), &config, Clock::system());
@@ -136,18 +137,21 @@ impl Backend for Etcd {
         capabilities()
     }
 
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        self.ordered.attach(client)
+    }
+
     ordered_queue::delegate!();
 
-    async fn ping(&self) -> Result<(), Failure> {
-        health::ping(&self.ordered.store.store).await
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.ordered
+            .track(move || health::ping(cx, &self.ordered.store.store))
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        Ok(Box::pin(health::examine(&self.ordered.store)).await)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        std::slice::from_ref(&self.config.activity)
+    fn diagnose<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+        self.ordered.track(move || async move {
+            Ok(Box::pin(health::examine(cx, &self.ordered.store)).await)
+        })
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Cursor, Failure,
+        CallContext, Cursor, Failure,
         ordered_queue::{
             Blocker, Entered, Entry, EntryValue, New, On, Queue, QueueStore, Removed, Who,
         },
@@ -60,13 +60,19 @@ impl<T: Transport> QueueStore for Keys<T> {
         self.store.term()
     }
 
-    async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<EntryLeases, Failure> {
+    async fn session(
+        &self,
+        cx: &CallContext,
+        ttl: Ttl,
+        waiting: Option<Ttl>,
+    ) -> Result<EntryLeases, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.obtain(&**store, clock, ttl, waiting).await
+        self.leases.obtain(cx, &**store, clock, ttl, waiting).await
     }
 
     async fn session_for_acquire(
         &self,
+        cx: &CallContext,
         ttl: Ttl,
         waiting: Option<Ttl>,
         abandoned: impl Future<Output = ()> + Send,
@@ -75,7 +81,7 @@ impl<T: Transport> QueueStore for Keys<T> {
         let give_up = async {
             clock.within(self.call_timeout, abandoned).await;
         };
-        let pair = (self.leases).obtain_within_limit(store, clock, ttl, waiting, give_up);
+        let pair = (self.leases).obtain_within_limit(cx, store, clock, ttl, waiting, give_up);
         pair.await
     }
 
@@ -84,40 +90,61 @@ impl<T: Transport> QueueStore for Keys<T> {
         Some(EntryLeases::new(lease, None))
     }
 
-    async fn keep(&self, sessions: &[EntryLeases], since: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(
+        &self,
+        cx: &CallContext,
+        sessions: &[EntryLeases],
+        since: Instant,
+    ) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
         self.leases
-            .keep(&**store, clock, sessions, Some(since))
+            .keep(cx, &**store, clock, sessions, Some(since))
             .await
     }
 
-    async fn renew(&self, sessions: &[EntryLeases], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn renew(
+        &self,
+        cx: &CallContext,
+        sessions: &[EntryLeases],
+        _: Instant,
+    ) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(&**store, clock, sessions, None).await
+        self.leases.keep(cx, &**store, clock, sessions, None).await
     }
 
-    async fn retire(&self, session: EntryLeases) -> Result<(), Failure> {
+    async fn retire(&self, cx: &CallContext, session: EntryLeases) -> Result<(), Failure> {
         for lease in session.leases_to_retire() {
-            self.leases.retire(&*self.store, lease.clone()).await?;
+            self.leases.retire(cx, &*self.store, lease.clone()).await?;
         }
         Ok(())
     }
 
-    async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
+    async fn read(
+        &self,
+        cx: &CallContext,
+        names: &[Name],
+        in_full: bool,
+    ) -> Result<Vec<Queue>, Failure> {
         let names: Vec<&str> = names.iter().map(Name::as_str).collect();
-        let mut queues = inspect::read_queues(self, &names, inspect::LATEST).await?;
+        let mut queues = inspect::read_queues(cx, self, &names, inspect::LATEST).await?;
         if in_full {
-            inspect::add_remaining_times(self, &mut queues).await?;
+            inspect::add_remaining_times(cx, self, &mut queues).await?;
         }
         Ok(queues)
     }
 
-    async fn enter(&self, new: &[New<EntryLeases>], on: On<'_>) -> Result<Entered, Failure> {
-        self.create_entries(new, on).await
+    async fn enter(
+        &self,
+        cx: &CallContext,
+        new: &[New<EntryLeases>],
+        on: On<'_>,
+    ) -> Result<Entered, Failure> {
+        self.create_entries(cx, new, on).await
     }
 
     async fn write(
         &self,
+        cx: &CallContext,
         entry: &Entry,
         value: &EntryValue,
         session: Option<&EntryLeases>,
@@ -130,7 +157,7 @@ impl<T: Transport> QueueStore for Keys<T> {
             success: vec![put(entry.key.as_bytes(), value.write(), lease)],
             failure: Vec::new(),
         };
-        let answer = match self.store.txn(&txn).await {
+        let answer = match self.store.txn(cx, &txn).await {
             Err(CallError::LeaseGone) => {
                 session.inspect(|it| it.lease().end());
                 return Ok(None);
@@ -150,6 +177,7 @@ impl<T: Transport> QueueStore for Keys<T> {
 
     async fn move_if_first(
         &self,
+        cx: &CallContext,
         name: &Name,
         entry: &Entry,
         value: &EntryValue,
@@ -167,10 +195,10 @@ impl<T: Transport> QueueStore for Keys<T> {
             ],
             failure: vec![get(whole(span))],
         };
-        let answer = match self.store.txn(&txn).await {
+        let answer = match self.store.txn(cx, &txn).await {
             Err(CallError::LeaseGone) => {
                 session.lease().end();
-                return Ok((self.find(name, entry).await?, false));
+                return Ok((self.find(cx, name, entry).await?, false));
             }
             answer => answer?,
         };
@@ -184,6 +212,7 @@ impl<T: Transport> QueueStore for Keys<T> {
 
     async fn remove(
         &self,
+        cx: &CallContext,
         entry: &Entry,
         if_unchanged: bool,
         wants_head: bool,
@@ -208,7 +237,7 @@ impl<T: Transport> QueueStore for Keys<T> {
             value,
             repeated,
             first,
-        } = self.batcher.txn(name, &txn).await?;
+        } = self.batcher.txn(cx, name, &txn).await?;
         let mut was_there = value.succeeded;
         // The first try may have removed it, or somebody else before.
         if repeated && !value.succeeded && !if_unchanged {
@@ -230,7 +259,7 @@ impl<T: Transport> QueueStore for Keys<T> {
         Ok(Removed { was_there, then })
     }
 
-    async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
+    async fn check(&self, cx: &CallContext, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
         let mut there = Vec::with_capacity(entries.len());
         for entries in entries.chunks(BATCH) {
             let same = |entry: &Entry| unchanged(entry.key.as_bytes(), entry.version);
@@ -242,7 +271,7 @@ impl<T: Transport> QueueStore for Keys<T> {
                     .map(|it| get(single(it.key.as_bytes())))
                     .collect(),
             };
-            let answer = self.store.txn(&txn).await?.value;
+            let answer = self.store.txn(cx, &txn).await?.value;
             for (at, entry) in entries.iter().enumerate() {
                 let is_same = answer.succeeded || {
                     let kv = range_of(&answer.responses, at)?.kvs.first();
@@ -254,8 +283,8 @@ impl<T: Transport> QueueStore for Keys<T> {
         Ok(there)
     }
 
-    async fn find(&self, name: &Name, _: &Entry) -> Result<Queue, Failure> {
-        let queues = self.read(std::slice::from_ref(name), false).await?;
+    async fn find(&self, cx: &CallContext, name: &Name, _: &Entry) -> Result<Queue, Failure> {
+        let queues = self.read(cx, std::slice::from_ref(name), false).await?;
         Ok(queues.into_iter().next().unwrap_or_default())
     }
 
@@ -278,7 +307,7 @@ impl<T: Transport> QueueStore for Keys<T> {
                     events = self.watcher.watch(span.clone(), puts);
                 }
             }
-            let there = self.check(&blocker.entries).await;
+            let there = self.check(CallContext::NORMAL, &blocker.entries).await;
             if !there.is_ok_and(|there| there.into_iter().all(|there| there)) {
                 return;
             }
@@ -291,10 +320,11 @@ impl<T: Transport> QueueStore for Keys<T> {
 
     async fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<(Vec<Queue>, Option<Cursor>), Failure> {
-        let (queues, next) = inspect::list(self, prefix, Cursor::text(cursor)?).await?;
+        let (queues, next) = inspect::list(cx, self, prefix, Cursor::text(cursor)?).await?;
         Ok((queues, next.map(Cursor::new)))
     }
 }

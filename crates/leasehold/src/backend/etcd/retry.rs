@@ -10,7 +10,7 @@ use super::{
     late::LateReply,
     members::Route,
 };
-use crate::backend::{Failure, Sent, common::tls, hedge::Context};
+use crate::backend::{CallContext, Failure, Sent, common::tls};
 
 /// How often one call may log in again. Each change to a user or role invalidates all JWTs.
 const LOGINS: u32 = 16;
@@ -64,16 +64,12 @@ pub(super) struct Tries {
 }
 
 impl Tries {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(cx: &CallContext, config: &Config) -> Self {
         let members = u32::try_from(config.members.len()).unwrap_or(1);
         let has_login = config.username.is_some();
         Self {
             // The original of a repeat moves on by itself.
-            left: if Context::current().is_repeat {
-                1
-            } else {
-                members.max(2)
-            },
+            left: if cx.is_repeat() { 1 } else { members.max(2) },
             logins: if has_login { LOGINS } else { 0 },
             // A single member has the whole limit, for there is nobody else to ask.
             limit: config.call_timeout / members.clamp(1, 3),

@@ -6,7 +6,10 @@ use leasehold_core::Instant;
 use tokio::sync::mpsc;
 
 use super::transport::Transport;
-use crate::{backend::hedge, clock::Clock};
+use crate::{
+    backend::{CallContext, hedge},
+    clock::Clock,
+};
 
 /// A lease that nothing in this client refers to any more.
 #[derive(Debug)]
@@ -35,7 +38,7 @@ pub(super) async fn run(
         pending.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
         while let Some(lease) = pending.pop_front() {
             if clock.now() < lease.expiry
-                && let Err(failure) = store.revoke(lease.id).await
+                && let Err(failure) = store.revoke(CallContext::NORMAL, lease.id).await
             {
                 pause = hedge::cleanup_pause(&failure);
                 pending.push_back(lease);

@@ -23,7 +23,7 @@ use super::{
     },
 };
 use crate::{
-    backend::{Failure, hedge::Context},
+    backend::{CallContext, Failure},
     error::ErrorKind,
     task::JoinSet,
 };
@@ -58,8 +58,15 @@ impl Store {
         self.is_proxied.load(Ordering::Relaxed)
     }
 
-    async fn observe(&self, member: usize, header: Option<&Header>) -> Result<(), CallError> {
-        self.clusters.check(&self.members, member, header).await?;
+    async fn observe(
+        &self,
+        cx: &CallContext,
+        member: usize,
+        header: Option<&Header>,
+    ) -> Result<(), CallError> {
+        self.clusters
+            .check(cx, &self.members, member, header)
+            .await?;
         self.term
             .store(header.map_or(0, |it| it.term), Ordering::Relaxed);
         Ok(())
@@ -67,12 +74,13 @@ impl Store {
 
     async fn send_keepalives(
         &self,
+        cx: &CallContext,
         ids: &[i64],
         half_close: HalfClose,
     ) -> Result<Option<Vec<KeepAliveResponse>>, CallError> {
         let requests: Vec<_> = ids.iter().map(|&id| KeepAliveRequest { id }).collect();
         self.members
-            .exchange(rpc::KEEP_ALIVE, &requests, half_close)
+            .exchange(cx, rpc::KEEP_ALIVE, &requests, half_close)
             .await
     }
 }
@@ -82,27 +90,44 @@ impl Transport for Store {
         self.term.load(Ordering::Relaxed)
     }
 
-    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, CallError> {
-        let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
-        self.observe(route.at, reply.value.header.as_ref()).await?;
+    async fn txn(
+        &self,
+        cx: &CallContext,
+        txn: &TxnRequest,
+    ) -> Result<Reply<TxnResponse>, CallError> {
+        let (reply, route): (Reply<TxnResponse>, _) =
+            self.members.routed(cx, rpc::TXN, txn).await?;
+        self.observe(cx, route.at, reply.value.header.as_ref())
+            .await?;
         Ok(reply)
     }
 
-    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, CallError> {
+    async fn range(
+        &self,
+        cx: &CallContext,
+        range: &RangeRequest,
+    ) -> Result<RangeResponse, CallError> {
         let (reply, route): (Reply<RangeResponse>, _) =
-            self.members.routed(rpc::RANGE, range).await?;
-        self.observe(route.at, reply.value.header.as_ref()).await?;
+            self.members.routed(cx, rpc::RANGE, range).await?;
+        self.observe(cx, route.at, reply.value.header.as_ref())
+            .await?;
         Ok(reply.value)
     }
 
-    async fn times_to_live(&self, ids: &[i64]) -> Result<Vec<TimeToLiveResponse>, Failure> {
+    async fn times_to_live(
+        &self,
+        cx: &CallContext,
+        ids: &[i64],
+    ) -> Result<Vec<TimeToLiveResponse>, Failure> {
         let mut answers = vec![TimeToLiveResponse::default(); ids.len()];
         let (mut ids, mut tasks) = (ids.iter().enumerate(), JoinSet::new());
         loop {
             for (at, &id) in ids.by_ref().take(AT_ONCE - tasks.len()) {
                 let (members, request) = (Arc::clone(&self.members), TimeToLiveRequest { id });
-                let call = async move { (at, members.call(rpc::TIME_TO_LIVE, &request).await) };
-                tasks.spawn(Context::lasting(self.members.timeout()).scope(call));
+                let cx = cx.clone();
+                tasks.spawn(
+                    async move { (at, members.call(&cx, rpc::TIME_TO_LIVE, &request).await) },
+                );
             }
             let Some(done) = tasks.join_next().await else {
                 return Ok(answers);
@@ -113,12 +138,12 @@ impl Transport for Store {
         }
     }
 
-    async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
+    async fn grant(&self, cx: &CallContext, seconds: i64) -> Result<(i64, i64), Failure> {
         let request = GrantRequest {
             ttl: seconds,
             id: 0,
         };
-        let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;
+        let answer: Reply<GrantResponse> = self.members.call(cx, rpc::GRANT, &request).await?;
         let GrantResponse { id, ttl } = answer.value;
         if id == 0 || ttl < seconds {
             return Err(garbage("a lease shorter than requested"));
@@ -126,26 +151,32 @@ impl Transport for Store {
         Ok((id, ttl))
     }
 
-    async fn keep_alive(&self, ids: &[i64]) -> Result<Vec<i64>, Failure> {
+    async fn keep_alive(&self, cx: &CallContext, ids: &[i64]) -> Result<Vec<i64>, Failure> {
         if !self.is_proxied() {
-            match self.send_keepalives(ids, HalfClose::AfterRequests).await? {
+            match self
+                .send_keepalives(cx, ids, HalfClose::AfterRequests)
+                .await?
+            {
                 Some(answers) => return Ok(answers.iter().map(|it| it.ttl).collect()),
                 None => self.is_proxied.store(true, Ordering::Relaxed),
             }
         }
         if !ids.is_empty() {
-            self.send_keepalives(ids, HalfClose::AfterResponses).await?;
+            self.send_keepalives(cx, ids, HalfClose::AfterResponses)
+                .await?;
         }
         // The gRPC proxy answers with the result of a keepalive of its own, which may be older than
         // this call. Only the leader knows what is left.
-        let leases = self.times_to_live(ids).await?;
+        let leases = self.times_to_live(cx, ids).await?;
         Ok(leases.iter().map(|it| it.ttl.min(it.granted)).collect())
     }
 
     /// Without that RPC the lease is left to expire.
-    async fn revoke(&self, id: i64) -> Result<(), Failure> {
-        let answer: Result<Reply<RevokeResponse>, _> =
-            self.members.call(rpc::REVOKE, &RevokeRequest { id }).await;
+    async fn revoke(&self, cx: &CallContext, id: i64) -> Result<(), Failure> {
+        let answer: Result<Reply<RevokeResponse>, _> = self
+            .members
+            .call(cx, rpc::REVOKE, &RevokeRequest { id })
+            .await;
         match answer {
             Ok(_) | Err(CallError::LeaseGone) => Ok(()),
             Err(CallError::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
@@ -155,8 +186,11 @@ impl Transport for Store {
 }
 
 /// What the member that `members` uses says of itself.
-pub(super) async fn status(members: &Members) -> Result<StatusResponse, Failure> {
-    Ok(members.call(rpc::STATUS, &StatusRequest {}).await?.value)
+pub(super) async fn status(cx: &CallContext, members: &Members) -> Result<StatusResponse, Failure> {
+    Ok(members
+        .call(cx, rpc::STATUS, &StatusRequest {})
+        .await?
+        .value)
 }
 
 /// A read that this user may make, and that returns no key.

@@ -20,7 +20,7 @@ pub use super::{
     watch::{Command, Watch, WatchEvent, WatchTask},
 };
 use crate::{
-    backend::{Failure, ordered_queue::OrderedQueue},
+    backend::{CallContext, Failure, ordered_queue::OrderedQueue},
     clock::Clock,
     task::spawn,
 };
@@ -32,27 +32,39 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
 
     fn txn(
         &self,
+        cx: &CallContext,
         txn: &TxnRequest,
     ) -> impl Future<Output = Result<Reply<TxnResponse>, CallError>> + Send;
 
     fn range(
         &self,
+        cx: &CallContext,
         range: &RangeRequest,
     ) -> impl Future<Output = Result<RangeResponse, CallError>> + Send;
 
     /// A new lease of at least `seconds`: its id and what it has.
-    fn grant(&self, seconds: i64) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
+    fn grant(
+        &self,
+        cx: &CallContext,
+        seconds: i64,
+    ) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
 
     /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
     /// above zero when it is over.
-    fn keep_alive(&self, ids: &[i64]) -> impl Future<Output = Result<Vec<i64>, Failure>> + Send;
+    fn keep_alive(
+        &self,
+        cx: &CallContext,
+        ids: &[i64],
+    ) -> impl Future<Output = Result<Vec<i64>, Failure>> + Send;
 
     /// Ends a lease and deletes its keys; also if it is over already.
-    fn revoke(&self, id: i64) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn revoke(&self, cx: &CallContext, id: i64)
+    -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// What each lease has left, in whole seconds; not above zero when it is over.
     fn times_to_live(
         &self,
+        cx: &CallContext,
         ids: &[i64],
     ) -> impl Future<Output = Result<Vec<TimeToLiveResponse>, Failure>> + Send;
 }
@@ -74,7 +86,7 @@ pub fn start<T: Transport>(
         clock: clock.clone(),
         call_timeout: config.call_timeout,
     };
-    let ordered = OrderedQueue::new(keys, clock.clone());
+    let ordered = OrderedQueue::new(keys, clock.clone(), config.activity.clone());
     // A client that stops drops its leases, whose holders may still count on them.
     let revoker = revoker::run(transport, clock, abandoned);
     spawn(ordered.stop.clone().run_until_cancelled_owned(revoker));

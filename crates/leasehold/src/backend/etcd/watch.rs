@@ -24,7 +24,7 @@ use super::{
     stream::Outgoing,
     wire::{WatchCall, WatchCancel, WatchCreate, WatchFilter, WatchRequest, WatchResponse},
 };
-use crate::backend::{Event, common::listeners::Listeners};
+use crate::backend::{CallContext, Event, common::listeners::Listeners};
 
 /// How long to wait before a stream that broke is opened again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -213,7 +213,9 @@ impl Hearer {
             for (id, watch) in std::mem::take(&mut self.watches) {
                 let _ = requests.send(self.add(id, watch));
             }
-            let opened = members.stream(rpc::WATCH, outgoing).await;
+            let opened = members
+                .stream(CallContext::NORMAL, rpc::WATCH, outgoing)
+                .await;
             let auth_token = members.logins.current();
             let end = match opened {
                 Ok((answers, route)) => {

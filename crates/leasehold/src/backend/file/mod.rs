@@ -29,11 +29,8 @@ use tokio::{
     task,
 };
 
-use super::{
-    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, MultiAttempt, Name,
-    Owner, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
-};
-use crate::{clock::Clock, process};
+use super::{Failure, Name, Renewal, Renewed};
+use crate::process;
 
 mod batch;
 mod boot;
@@ -47,6 +44,7 @@ mod integrity;
 mod loaded;
 mod log;
 mod notifier;
+mod operations;
 mod pin;
 mod place;
 mod rights;
@@ -273,164 +271,6 @@ impl Drop for GiveUp {
 async fn patience(config: &Config, limit: Duration) {
     let clock = &config.clock;
     clock.sleep_until(clock.now().after(limit)).await;
-}
-
-impl Backend for File {
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
-            shared: true,
-            permits: true,
-            fair: true,
-            tickets: true,
-            hand_off: true,
-            detach: true,
-            min_hold: true,
-            multi_lock: true,
-            downgrade: true,
-            notes: true,
-            notices_death: true,
-            release_requests: true,
-            ..Capabilities::new("file")
-        }
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
-        match self.parts() {
-            Ok(parts) => parts.notifier.attach(client),
-            Err(_) => mpsc::channel(1).1,
-        }
-    }
-
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let (key, request) = (self.key(&request.name), request.clone());
-        let notifier = Arc::clone(&self.parts()?.notifier);
-        self.call(1, Dropped::GivesUp, move |batch| {
-            let answer = batch.acquire(&key, &request)?;
-            // Here, so that it comes before any notification of a grant.
-            match (&answer, request.wait) {
-                (Attempt::Queued(queued), Some(wait)) => {
-                    notifier.watch(&request.owner, &key, queued.ticket, wait.patience);
-                }
-                _ => notifier.unwatch(&request.owner),
-            }
-            Ok(answer)
-        })
-        .await
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.renew_all(renewals).await.into()
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let (key, owner) = (self.key(name), owner.clone());
-        let notifier = Arc::clone(&self.parts()?.notifier);
-        self.call(1, Dropped::GoesOn, move |batch| {
-            notifier.unwatch(&owner);
-            let caller = Some(loaded::Caller {
-                owner: &owner,
-                ticket: None,
-            });
-            batch.change_for(&key, caller, |entry, turn| {
-                entry.release(&owner, min_hold, turn)
-            })
-        })
-        .await
-    }
-
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let (key, renewal) = (self.key(&renewal.name), renewal.clone());
-        self.call(1, Dropped::GoesOn, move |batch| {
-            batch.change(&key, |entry, turn| entry.detach(&renewal, turn))
-        })
-        .await
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        let keyed = requests
-            .iter()
-            .map(|request| (self.key(&request.name), request.clone()));
-        let keyed: Vec<(String, Request)> = keyed.collect();
-        self.call(keyed.len(), Dropped::GivesUp, move |batch| {
-            batch.take_all(&keyed)
-        })
-        .await
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let (key, renewal) = (self.key(&renewal.name), renewal.clone());
-        self.call(1, Dropped::GoesOn, move |batch| {
-            batch.change(&key, |entry, turn| entry.downgrade(&renewal, turn))
-        })
-        .await
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        let (key, renewal) = (self.key(&renewal.name), renewal.clone());
-        let note = note.map(str::to_owned);
-        self.call(1, Dropped::GivesUp, move |batch| {
-            batch.change(&key, |entry, turn| {
-                entry.annotate(&renewal, note.as_deref(), turn)
-            })
-        })
-        .await
-    }
-
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        let name = name.clone();
-        self.read(move |reader| reader.inspect(name.as_str())).await
-    }
-
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        let (prefix, after) = (prefix.to_owned(), Cursor::text(cursor)?.map(str::to_owned));
-        self.read(move |reader| reader.scan(&prefix, after.as_deref()))
-            .await
-    }
-
-    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        let (key, observed) = (self.key(name), observed.to_owned());
-        self.call(1, Dropped::GivesUp, move |batch| {
-            batch.change(&key, |entry, turn| {
-                let holder = entry.ask_to_release(&observed, turn);
-                // No process listens for a detached lease.
-                holder.is_some_and(|holder| holder.session.is_some())
-            })
-        })
-        .await
-    }
-
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        let (key, observed) = (self.key(name), observed.to_owned());
-        self.call(1, Dropped::GoesOn, move |batch| {
-            batch.change(&key, |entry, turn| entry.force_release(&observed, turn))
-        })
-        .await
-    }
-
-    async fn ping(&self) -> Result<(), Failure> {
-        self.call(1, Dropped::GivesUp, |_| Ok(())).await
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::examine(&self.parts()?.place, &self.config)
-    }
-
-    fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        crate::runtime::Placement::Background.runtime(&self.config.clock)
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.config.clock.clone())
-    }
-
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        self.parts().ok()?.session.share().ok()
-    }
 }
 
 impl Drop for File {

@@ -23,7 +23,9 @@ use super::{
     session::{RELOAD_PAUSE, Session},
 };
 use crate::{
-    backend::{Failure, Finding, Sent, common::warnings, hedge::Context, register::http::Dials},
+    backend::{
+        CallContext, Failure, Finding, Priority, Sent, common::warnings, register::http::Dials,
+    },
     task::spawn,
 };
 
@@ -137,6 +139,7 @@ impl Api {
     /// Sends a request without a body.
     pub(super) async fn get(
         &self,
+        cx: &CallContext,
         verb: &'static str,
         path: String,
         expected: &'static [u16],
@@ -147,18 +150,28 @@ impl Api {
             body: None,
             expected,
         };
-        self.send(request).await
+        self.send(cx, request).await
     }
 
-    pub(super) async fn send(&self, request: Request<'_>) -> Result<Reply, Failure> {
-        Box::pin(self.send_until_accepted(&request)).await
+    pub(super) async fn send(
+        &self,
+        cx: &CallContext,
+        request: Request<'_>,
+    ) -> Result<Reply, Failure> {
+        Box::pin(self.send_until_accepted(cx, &request)).await
     }
 
-    async fn send_until_accepted(&self, request: &Request<'_>) -> Result<Reply, Failure> {
+    async fn send_until_accepted(
+        &self,
+        cx: &CallContext,
+        request: &Request<'_>,
+    ) -> Result<Reply, Failure> {
         self.reload_if_due().await;
         let (mut retries, mut moves, mut is_rechecked) = (0, 0, false);
         loop {
-            let (session, reply) = self.exchange_unless_refused(request, is_rechecked).await?;
+            let (session, reply) = self
+                .exchange_unless_refused(cx, request, is_rechecked)
+                .await?;
             let is_expected = request.expected.contains(&reply.status);
             match reply.status {
                 200..300 if reply.stream.is_some() || reply.body["kind"].is_string() => {
@@ -173,7 +186,7 @@ impl Api {
                 }
                 403 if !is_rechecked => {
                     is_rechecked = true;
-                    if self.is_starting(&session).await? {
+                    if self.is_starting(cx, &session).await? {
                         return Err(failure::starting(self, &reply));
                     }
                 }
@@ -183,7 +196,7 @@ impl Api {
                     self.throttled.fetch_add(1, Ordering::Relaxed);
                     self.warn(&health::throttling());
                     let asked = Duration::from_secs(reply.retry_after.unwrap_or(1));
-                    if asked > Duration::from_secs(1) && Context::current().is_new_acquire {
+                    if asked > Duration::from_secs(1) && cx.priority() == Priority::NewAcquire {
                         // The driver waits, because it knows how much time the caller has.
                         let failure = failure::rejected(self, request, &reply);
                         return Err(failure.with_retry_after(asked.min(MAX_RETRY_AFTER)));
@@ -204,6 +217,7 @@ impl Api {
     /// first, unless this request `has_reloaded` them.
     async fn exchange_unless_refused(
         &self,
+        cx: &CallContext,
         request: &Request<'_>,
         has_reloaded: bool,
     ) -> Result<(Arc<Session>, Reply), Failure> {
@@ -223,7 +237,7 @@ impl Api {
             reload().await?;
         }
         let session = self.session();
-        let reply = self.exchange(&session, request).await?;
+        let reply = self.exchange(cx, &session, request).await?;
         match reply.status {
             401 => attempt.finish(
                 &session.secret(),
@@ -243,7 +257,7 @@ impl Api {
 
     /// A server that has not loaded its RBAC rules yet forbids everything, even what every
     /// authenticated user may read.
-    async fn is_starting(&self, session: &Arc<Session>) -> Result<bool, Failure> {
+    async fn is_starting(&self, cx: &CallContext, session: &Arc<Session>) -> Result<bool, Failure> {
         let is_new = self.config.clock.now() - self.opened < STARTUP_GRACE;
         if !is_new && !self.has_written.load(Ordering::Relaxed) {
             return Ok(false);
@@ -254,7 +268,7 @@ impl Api {
             body: None,
             expected: &[],
         };
-        let Reply { status, body, .. } = self.exchange(session, &request).await?;
+        let Reply { status, body, .. } = self.exchange(cx, session, &request).await?;
         let is_rbac = |it: &str| it.contains("cannot get path") && !it.contains("system:anonymous");
         Ok(status >= 500 || body["message"].as_str().is_some_and(is_rbac))
     }
@@ -297,29 +311,25 @@ impl Api {
         Ok(())
     }
 
-    /// How long the current request may take.
-    pub(super) fn timeout(&self) -> Duration {
-        Context::current().timeout(self.config.call_timeout)
-    }
-
     /// Sends the request once.
     async fn exchange(
         &self,
+        cx: &CallContext,
         session: &Arc<Session>,
         request: &Request<'_>,
     ) -> Result<Reply, Failure> {
         let clock = &self.config.clock;
-        let limit = self.timeout();
-        let permit = self.dials.gate.admit(Context::current());
+        let limit = cx.timeout(self.config.call_timeout);
+        let permit = self.dials.gate.admit(cx);
         let Some(_permit) = clock.within(limit, permit).await else {
-            return Err(failure::timed_out(self, request, Sent::No));
+            return Err(failure::timed_out(self, limit, request, Sent::No));
         };
         let on_retired = || self.stalled.notify_waiters();
         let pools = match request.verb {
             "watch" => &session.watch_pools,
             _ => &session.pools,
         };
-        let reply = self.dials.scope(async {
+        let reply = self.dials.scope(cx, async {
             let checkout = pools.checkout(&on_retired);
             let http = session.request(&checkout.client, request.method(), &request.path);
             let reply = transmit(http, request).await;
@@ -331,7 +341,7 @@ impl Api {
             reply
         });
         let Some(reply) = clock.within(limit, reply).await else {
-            return Err(failure::timed_out(self, request, request.effect()));
+            return Err(failure::timed_out(self, limit, request, request.effect()));
         };
         reply.map_err(|error| failure::transport(self, request, error))
     }

@@ -1,6 +1,6 @@
 //! Turns HTTP errors into failures that name the namespace, the verb or the credentials.
 
-use std::{error::Error, iter::successors};
+use std::{error::Error, iter::successors, time::Duration};
 
 use super::{
     api::{Api, Reply, Request},
@@ -68,8 +68,9 @@ pub(super) fn no_namespace(api: &Api) -> Failure {
         .with_hint("create it, or name another: kubernetes://NAMESPACE")
 }
 
-pub(super) fn timed_out(api: &Api, request: &Request<'_>, sent: Sent) -> Failure {
-    let (server, verb, limit) = (api.server(), request.verb, api.timeout());
+pub(super) fn timed_out(api: &Api, limit: Duration, request: &Request<'_>, sent: Sent) -> Failure {
+    let server = api.server();
+    let verb = request.verb;
     let message = format!("{server} took over {limit:?} to {verb} a Lease");
     Failure::new(ErrorKind::Unavailable, sent, message)
         .with_hint("check the network, and the latency of the API server and its etcd")

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::api::{Api, Request};
 use crate::backend::{
-    Failure,
+    CallContext, Failure,
     common::tls::Verify,
     health::{Check, Finding},
 };
@@ -55,7 +55,7 @@ pub(super) fn permission(api: &Api, verb: &str, is_allowed: bool) -> Finding {
     }
 }
 
-pub(super) async fn diagnose(api: &Api) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn diagnose(cx: &CallContext, api: &Api) -> Result<Vec<Finding>, Failure> {
     let (mut findings, mut offset) = (vec![cluster(api)], None);
     for (verb, _) in VERBS {
         let review = json!({
@@ -74,7 +74,7 @@ pub(super) async fn diagnose(api: &Api) -> Result<Vec<Finding>, Failure> {
             body: Some(&review),
             expected: &[],
         };
-        let reply = api.send(request).await?;
+        let reply = api.send(cx, request).await?;
         findings.push(permission(
             api,
             verb,

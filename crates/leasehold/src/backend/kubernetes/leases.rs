@@ -14,9 +14,10 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Cursor, Failure, Finding, hedge,
+        CallContext, ClientId, Cursor, Failure, Finding, hedge,
         register::{
-            self, Change, Found, Listener, Pace, Register, ScannedKeys, SweepRange, Written,
+            self, Change, Found, Listener, Pace, Properties, Register, ScannedKeys, SweepRange,
+            Written,
         },
     },
     error::ErrorKind,
@@ -39,12 +40,14 @@ const SECOND: u64 = 1_000_000;
 
 impl Leases {
     /// Checks the credentials and the namespace, as far as the Role allows.
-    pub(super) async fn connect(api: Arc<Api>) -> Result<Self, Failure> {
-        let list = || api.get("list", api.leases("?limit=1"), &[403]);
-        let list = hedge::backed_up(&api.config.clock, Duration::ZERO, list(), list).await?;
+    pub(super) async fn connect(cx: &CallContext, api: Arc<Api>) -> Result<Self, Failure> {
+        let repeat = &cx.repeated();
+        let list = |cx| api.get(cx, "list", api.leases("?limit=1"), &[403]);
+        let list =
+            hedge::backed_up(&api.config.clock, Duration::ZERO, list(cx), || list(repeat)).await?;
         if list.status == 200 && list.body["items"][0].is_null() {
             let path = format!("/api/v1/namespaces/{}", api.namespace);
-            if api.get("get", path, &[403, 404]).await?.status == 404 {
+            if api.get(cx, "get", path, &[403, 404]).await?.status == 404 {
                 return Err(failure::no_namespace(&api));
             }
         }
@@ -55,16 +58,16 @@ impl Leases {
         })
     }
 
-    async fn fetch(&self, key: &str) -> Result<Option<Reply>, Failure> {
+    async fn fetch(&self, cx: &CallContext, key: &str) -> Result<Option<Reply>, Failure> {
         // A Role with `resourceNames` forbids the ping, and a refusal is a response too.
         let absent: &[u16] = if key == "~ping" { &[403, 404] } else { &[404] };
         let path = self.api.leases(&format!("/{}", keys::lease_name(key)));
-        let reply = self.api.get("get", path, absent).await?;
+        let reply = self.api.get(cx, "get", path, absent).await?;
         Ok(Some(reply).filter(|it| it.status == 200))
     }
 
     /// `None` if another client was faster.
-    async fn create(&self, key: &str) -> Result<Option<Reply>, Failure> {
+    async fn create(&self, cx: &CallContext, key: &str) -> Result<Option<Reply>, Failure> {
         let blank = Lease::blank(key);
         let request = Request {
             verb: "create",
@@ -72,7 +75,7 @@ impl Leases {
             body: Some(&blank),
             expected: &[404, 409],
         };
-        let reply = self.api.send(request).await?;
+        let reply = self.api.send(cx, request).await?;
         match reply.status {
             404 => Err(failure::no_namespace(&self.api)),
             409 => Ok(None),
@@ -93,11 +96,12 @@ impl Leases {
     /// Calls `visit` with each Lease of the namespace and the server's time.
     async fn visit_all(
         &self,
+        cx: &CallContext,
         mut visit: impl FnMut(Lease, Option<u64>) + Send,
     ) -> Result<(), Failure> {
-        let mut next = self.list(500, None, &mut visit).await?;
+        let mut next = self.list(cx, 500, None, &mut visit).await?;
         while next.is_some() {
-            next = self.list(500, next.as_deref(), &mut visit).await?;
+            next = self.list(cx, 500, next.as_deref(), &mut visit).await?;
         }
         Ok(())
     }
@@ -105,6 +109,7 @@ impl Leases {
     /// The same for one page. Returns the `continue` token of the next.
     async fn list(
         &self,
+        cx: &CallContext,
         limit: usize,
         token: Option<&str>,
         mut visit: impl FnMut(Lease, Option<u64>) + Send,
@@ -116,7 +121,7 @@ impl Leases {
         // The refusal of an expired token has a new one, which continues on the current data.
         let mut page = self
             .api
-            .get("list", self.api.leases(&query), &[410])
+            .get(cx, "list", self.api.leases(&query), &[410])
             .await?;
         if let Value::Array(items) = page.body["items"].take() {
             items
@@ -133,7 +138,7 @@ impl Leases {
         Ok(next.map(String::from))
     }
 
-    async fn delete(&self, lease: &Lease) -> Result<(), Failure> {
+    async fn delete(&self, cx: &CallContext, lease: &Lease) -> Result<(), Failure> {
         let options = json!({ "preconditions": {
             "uid": lease.metadata("uid"),
             "resourceVersion": lease.metadata("resourceVersion"),
@@ -144,11 +149,11 @@ impl Leases {
             body: Some(&options),
             expected: &[404, 409],
         };
-        self.api.send(request).await.map(drop)
+        self.api.send(cx, request).await.map(drop)
     }
 
     /// Deletes the unused Leases that are free, and adds the keys of the others to `abandoned`.
-    async fn sweep(&self, abandoned: &mut Vec<String>) -> Result<(), Failure> {
+    async fn sweep(&self, cx: &CallContext, abandoned: &mut Vec<String>) -> Result<(), Failure> {
         let mut free = Vec::new();
         let visit = |lease: Lease, date| {
             if lease.has_entries() {
@@ -161,9 +166,9 @@ impl Leases {
                 free.push(lease);
             }
         };
-        self.visit_all(visit).await?;
+        self.visit_all(cx, visit).await?;
         for lease in &free {
-            self.delete(lease).await?;
+            self.delete(cx, lease).await?;
         }
         Ok(())
     }
@@ -229,22 +234,33 @@ fn fraction(date: u64, wall: u64) -> Option<u64> {
 impl Register for Leases {
     type Version = Lease;
 
-    fn name(&self) -> &'static str {
-        "kubernetes"
+    fn properties(&self) -> Properties {
+        Properties {
+            keeps_free_values: true,
+            max_value_bytes: wire::MAX_ANNOTATIONS,
+            max_in_flight: super::api::IN_FLIGHT,
+            pace: Pace {
+                look_every: Duration::from_secs(1),
+                watch_every_ms: 2000,
+                ..Pace::default()
+            },
+            notifies: true,
+            ..Properties::new("kubernetes")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
-        let reply = self.fetch(key).await?;
+    async fn read(&self, cx: &CallContext, key: &str) -> Result<Option<Found<Lease>>, Failure> {
+        let reply = self.fetch(cx, key).await?;
         let wall = self.api.config.clock.wall_micros();
         Ok(reply.map(|it| Self::found(Lease::new(it.body), it.date, wall)))
     }
 
-    async fn open(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
+    async fn open(&self, cx: &CallContext, key: &str) -> Result<Option<Found<Lease>>, Failure> {
         let mut first_date = None;
         // Long enough for the slowest server to pass the fastest one's second.
         for _ in 0..(MAX_SKEW + 1) * 10 + 5 {
-            let reply = match self.fetch(key).await? {
-                None => self.create(key).await?,
+            let reply = match self.fetch(cx, key).await? {
+                None => self.create(cx, key).await?,
                 reply => reply,
             };
             let Some(reply) = reply else { continue };
@@ -266,13 +282,17 @@ impl Register for Leases {
             if !date.is_some_and(is_early) {
                 return Ok(Some(found));
             }
-            register::permit::give_back();
+            cx.give_back_permit();
             self.api.pause(Duration::from_millis(100)).await;
         }
         Err(Failure::unavailable("the Lease keeps being deleted"))
     }
 
-    async fn write(&self, changes: &[Change<'_, Lease>]) -> Result<Written<Lease>, Failure> {
+    async fn write(
+        &self,
+        cx: &CallContext,
+        changes: &[Change<'_, Lease>],
+    ) -> Result<Written<Lease>, Failure> {
         let [change] = changes else {
             return Err(Failure::unsupported("Leases are written one at a time"));
         };
@@ -288,10 +308,13 @@ impl Register for Leases {
             body: Some(&next),
             expected: &[404, 409],
         };
-        let reply = match self.api.send(request).await? {
+        let reply = match self.api.send(cx, request).await? {
             reply if reply.status < 300 => Some(reply),
             // A proxy's retry conflicts with its own first write. Texts are unique.
-            _ => self.fetch(change.key).await.map_err(Failure::maybe_sent)?,
+            _ => self
+                .fetch(cx, change.key)
+                .await
+                .map_err(Failure::maybe_sent)?,
         };
         Ok(match reply.map(|it| Lease::new(it.body)) {
             // A version that another program has written since must be read before it is replaced.
@@ -304,6 +327,7 @@ impl Register for Leases {
 
     async fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Lease>, Failure> {
@@ -314,45 +338,25 @@ impl Register for Leases {
                 keys.push((key, Some(found).filter(is_unexpired)));
             }
         };
-        let next = self.list(PAGE, Cursor::text(cursor)?, visit).await?;
+        let next = self.list(cx, PAGE, Cursor::text(cursor)?, visit).await?;
         Ok((keys, next.map(Cursor::new)))
     }
 
-    async fn stale_keys(&self, _: &SweepRange) -> Result<(Vec<String>, Option<String>), Failure> {
+    async fn stale_keys(
+        &self,
+        cx: &CallContext,
+        _: &SweepRange,
+    ) -> Result<(Vec<String>, Option<String>), Failure> {
         let mut abandoned = Vec::new();
-        match self.sweep(&mut abandoned).await {
+        match self.sweep(cx, &mut abandoned).await {
             // A Role need not allow it.
             Err(failure) if failure.kind() != ErrorKind::Denied => Err(failure),
             _ => Ok((abandoned, None)),
         }
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::diagnose(&self.api).await
-    }
-
-    fn max_in_flight(&self) -> usize {
-        super::api::IN_FLIGHT
-    }
-
-    fn keeps_free_values(&self) -> bool {
-        true
-    }
-
-    fn max_value_bytes(&self) -> usize {
-        wire::MAX_ANNOTATIONS
-    }
-
-    fn pace(&self) -> Pace {
-        Pace {
-            look_every: Duration::from_secs(1),
-            watch_every_ms: 2000,
-            ..Pace::default()
-        }
-    }
-
-    fn tells(&self) -> bool {
-        true
+    async fn diagnose(&self, cx: &CallContext) -> Result<Vec<Finding>, Failure> {
+        health::diagnose(cx, &self.api).await
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

@@ -23,7 +23,7 @@
 //! limits.
 
 pub use self::{config::Config, leases::Leases};
-use crate::backend::{Failure, hedge::Context, register::RegisterStore};
+use crate::backend::{CallContext, Failure, register::RegisterStore};
 
 mod api;
 mod config;
@@ -63,7 +63,8 @@ impl Kubernetes {
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let api = api::Api::open(config).await?;
         let timed_out = format!("{} did not respond within {limit:?}", api.server());
-        let leases = Context::connecting(limit).scope(Leases::connect(api));
+        let cx = &CallContext::connecting(limit);
+        let leases = Leases::connect(cx, api);
         let leases = clock.within(limit, Box::pin(leases)).await;
         let leases = leases.unwrap_or_else(|| Err(Failure::unavailable(timed_out)))?;
         Ok(Self::new(leases, settings))

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Failure,
+        CallContext, ClientId, Failure,
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
@@ -133,7 +133,12 @@ impl Watcher {
             // The old version may be compacted, or in the future of a restored etcd.
             let list = self
                 .api
-                .get("list", self.api.leases("?limit=1"), &[403])
+                .get(
+                    CallContext::NORMAL,
+                    "list",
+                    self.api.leases("?limit=1"),
+                    &[403],
+                )
                 .await?;
             self.version = version_of(&list.body);
         }
@@ -143,7 +148,10 @@ impl Watcher {
             self.version
         ));
         let broken = |cause: String| Failure::unavailable(cause);
-        let reply = self.api.get("watch", path, &[]).await?;
+        let reply = self
+            .api
+            .get(CallContext::NORMAL, "watch", path, &[])
+            .await?;
         let mut stream = reply.stream.ok_or_else(|| broken("no stream".into()))?;
         // Any message ends polling.
         self.listener.hear("");

@@ -30,10 +30,11 @@ use std::{
 };
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, MultiAttempt, Name, Owner,
-    Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
+    Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
+    Status,
 };
-use crate::clock::Clock;
+use crate::{clock::Clock, runtime::Placement};
 
 mod store;
 
@@ -92,6 +93,11 @@ impl Memory {
         self.lock().set_away(away);
     }
 
+    #[cfg(test)]
+    pub(crate) fn clock(&self) -> Clock {
+        self.clock.clone()
+    }
+
     // A panic elsewhere leaves the store whole: each operation runs to its end or not at all.
     fn lock(&self) -> MutexGuard<'_, Store> {
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
@@ -122,85 +128,136 @@ impl Backend for Memory {
         }
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.lock().attach(client)
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        Attachment::new(self.lock().attach(client.id()))
+            .with_clock(self.clock.clone())
+            .with_placement(Placement::Background)
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.lock().run(&request.name, |entry, turn| {
-            entry.acquire(request, None, turn)
+    fn acquire<'a>(
+        &'a self,
+        _: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            self.lock().run(&request.name, |entry, turn| {
+                entry.acquire(request, None, turn)
+            })
         })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let mut store = self.lock();
-        let renew = |it: &Renewal| store.run(&it.name, |entry, turn| entry.renew(it, None, turn));
-        Vec::from_iter(renewals.iter().map(renew)).into()
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        _: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let mut store = self.lock();
+            let renew =
+                |it: &Renewal| store.run(&it.name, |entry, turn| entry.renew(it, None, turn));
+            Vec::from_iter(renewals.iter().map(renew)).into()
+        })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.lock()
-            .run(name, |entry, turn| entry.release(owner, min_hold, turn))
-    }
-
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.lock()
-            .run(&renewal.name, |entry, turn| entry.detach(renewal, turn))
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        self.lock().take_all(requests)
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.lock()
-            .run(&renewal.name, |entry, turn| entry.downgrade(renewal, turn))
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        self.lock().run(&renewal.name, |entry, turn| {
-            entry.annotate(renewal, note, turn)
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            self.lock()
+                .run(name, |entry, turn| entry.release(owner, min_hold, turn))
         })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.lock().inspect(name)
-    }
-
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.lock().scan(prefix, Cursor::text(cursor)?)
-    }
-
-    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.lock().run(name, |entry, turn| {
-            entry.ask_to_release(observed, turn).is_some()
+    fn detach<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.lock()
+                .run(&renewal.name, |entry, turn| entry.detach(renewal, turn))
         })
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.lock()
-            .run(name, |entry, turn| entry.force_release(observed, turn))
+    fn acquire_all<'a>(
+        &'a self,
+        _: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move { self.lock().take_all(requests) })
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        self.lock().reach()
+    fn downgrade<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.lock()
+                .run(&renewal.name, |entry, turn| entry.downgrade(renewal, turn))
+        })
     }
 
-    fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        crate::runtime::Placement::Background.runtime(&self.clock)
+    fn annotate<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            self.lock().run(&renewal.name, |entry, turn| {
+                entry.annotate(renewal, note, turn)
+            })
+        })
     }
 
-    fn clock(&self) -> Option<Clock> {
-        Some(self.clock.clone())
+    fn inspect<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move { self.lock().inspect(name) })
     }
 
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
+    fn scan<'a>(
+        &'a self,
+        _: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        Box::pin(async move { self.lock().scan(prefix, Cursor::text(cursor)?) })
+    }
+
+    fn ask_to_release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            self.lock().run(name, |entry, turn| {
+                entry.ask_to_release(observed, turn).is_some()
+            })
+        })
+    }
+
+    fn force_release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            self.lock()
+                .run(name, |entry, turn| entry.force_release(observed, turn))
+        })
+    }
+
+    fn ping<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move { self.lock().reach() })
     }
 }

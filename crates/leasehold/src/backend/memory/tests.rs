@@ -4,7 +4,7 @@ use leasehold_core::{FencingToken, Label, Mode, Ttl, Wait};
 
 use super::*;
 use crate::{
-    backend::{Event, Sent},
+    backend::{ClientId, Event, Sent},
     error::ErrorKind,
 };
 
@@ -32,7 +32,11 @@ fn waiting(text: &str, number: u64, seq: u32) -> Request {
 }
 
 async fn take(memory: &Memory, text: &str, number: u64) -> FencingToken {
-    match memory.acquire(&attempt(text, number)).await.unwrap() {
+    match memory
+        .acquire(CallContext::NORMAL, &attempt(text, number))
+        .await
+        .unwrap()
+    {
         Attempt::Granted(grant) => grant.token,
         other => panic!("{other:?}"),
     }
@@ -40,7 +44,10 @@ async fn take(memory: &Memory, text: &str, number: u64) -> FencingToken {
 
 async fn release(memory: &Memory, text: &str, number: u64) -> Released {
     let (name, owner) = (name(text), owner(number));
-    memory.release(&name, &owner, None).await.unwrap()
+    memory
+        .release(CallContext::NORMAL, &name, &owner, None)
+        .await
+        .unwrap()
 }
 
 #[tokio::test]
@@ -69,11 +76,17 @@ async fn a_store_on_its_own_clock_repeats_its_tokens() {
 #[tokio::test]
 async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
     let memory = Memory::new();
-    let mut events = memory.attach(&client(2));
+    let mut events = memory.attach(ClientHandle::new(client(2))).events;
     let first = take(&memory, "a", 1).await;
-    let answer = memory.acquire(&waiting("a", 2, 0)).await.unwrap();
+    let answer = memory
+        .acquire(CallContext::NORMAL, &waiting("a", 2, 0))
+        .await
+        .unwrap();
     std::assert_matches!(answer, Attempt::Queued(_));
-    memory.acquire(&waiting("a", 2, 1)).await.unwrap();
+    memory
+        .acquire(CallContext::NORMAL, &waiting("a", 2, 1))
+        .await
+        .unwrap();
     assert_eq!(release(&memory, "a", 1).await, Released::Released);
     let event = events.recv().await.unwrap();
     let Event::Granted {
@@ -88,7 +101,14 @@ async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
     assert_eq!((granted, to, seq), (name("a"), owner(2), 1));
     assert!(token > first);
     assert_eq!(release(&memory, "a", 2).await, Released::Released);
-    assert!(memory.scan("", None).await.unwrap().entries.is_empty());
+    assert!(
+        memory
+            .scan(CallContext::NORMAL, "", None)
+            .await
+            .unwrap()
+            .entries
+            .is_empty()
+    );
     assert!(events.try_recv().is_err());
 }
 
@@ -96,11 +116,23 @@ async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
 async fn a_client_that_is_gone_is_not_handed_the_lock() {
     let memory = Memory::new();
     take(&memory, "a", 1).await;
-    drop(memory.attach(&client(2)));
-    memory.acquire(&waiting("a", 2, 0)).await.unwrap();
+    drop(memory.attach(ClientHandle::new(client(2))).events);
+    memory
+        .acquire(CallContext::NORMAL, &waiting("a", 2, 0))
+        .await
+        .unwrap();
     release(&memory, "a", 1).await;
-    assert!(memory.inspect(&name("a")).await.unwrap().is_free());
-    let answer = memory.acquire(&attempt("a", 3)).await.unwrap();
+    assert!(
+        memory
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .unwrap()
+            .is_free()
+    );
+    let answer = memory
+        .acquire(CallContext::NORMAL, &attempt("a", 3))
+        .await
+        .unwrap();
     assert!(matches!(answer, Attempt::Busy(_)), "reserved: {answer:?}");
     memory.advance(Duration::from_secs(3));
     take(&memory, "a", 3).await;
@@ -111,20 +143,33 @@ async fn leases_run_out_when_time_is_advanced() {
     let memory = Memory::new();
     let first = take(&memory, "a", 1).await;
     memory.advance(Ttl::DEFAULT.get());
-    assert!(memory.inspect(&name("a")).await.unwrap().is_free());
-    assert!(memory.scan("", None).await.unwrap().entries.is_empty());
+    assert!(
+        memory
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .unwrap()
+            .is_free()
+    );
+    assert!(
+        memory
+            .scan(CallContext::NORMAL, "", None)
+            .await
+            .unwrap()
+            .entries
+            .is_empty()
+    );
     assert!(take(&memory, "a", 2).await > first);
 }
 
 #[tokio::test]
 async fn a_lost_entry_is_gone_without_a_word() {
     let memory = Memory::new();
-    let mut events = memory.attach(&client(1));
+    let mut events = memory.attach(ClientHandle::new(client(1))).events;
     let token = take(&memory, "a", 1).await;
     memory.lose("a");
     assert!(events.try_recv().is_err());
     let renewal = Renewal::new(name("a"), owner(1), Mode::Exclusive, token, Ttl::DEFAULT);
-    let answers = memory.renew(&[renewal]).await.answers;
+    let answers = memory.renew(CallContext::NORMAL, &[renewal]).await.answers;
     assert_eq!(*answers[0].as_ref().unwrap(), Renewed::Missing);
     assert!(take(&memory, "a", 2).await > token, "the counter is kept");
 }
@@ -132,13 +177,16 @@ async fn a_lost_entry_is_gone_without_a_word() {
 #[tokio::test]
 async fn revoking_tells_every_holder_and_serves_the_queue() {
     let memory = Memory::new();
-    let mut events = [1, 2, 3].map(|it| memory.attach(&client(it)));
+    let mut events = [1, 2, 3].map(|it| memory.attach(ClientHandle::new(client(it))).events);
     for number in [1, 2] {
         let mut request = attempt("a", number);
         request.mode = Mode::Read;
-        memory.acquire(&request).await.unwrap();
+        memory.acquire(CallContext::NORMAL, &request).await.unwrap();
     }
-    memory.acquire(&waiting("a", 3, 0)).await.unwrap();
+    memory
+        .acquire(CallContext::NORMAL, &waiting("a", 3, 0))
+        .await
+        .unwrap();
     memory.revoke("a");
     for number in [1, 2] {
         let events = &mut events[usize::try_from(number).unwrap() - 1];
@@ -157,23 +205,51 @@ async fn revoking_tells_every_holder_and_serves_the_queue() {
 #[tokio::test]
 async fn an_unavailable_store_does_nothing_and_says_when_it_is_back() {
     let memory = Memory::new();
-    let mut events = memory.attach(&client(1));
+    let mut events = memory.attach(ClientHandle::new(client(1))).events;
     let token = take(&memory, "a", 1).await;
     memory.unavailable(true);
-    let failure = memory.acquire(&attempt("b", 1)).await.unwrap_err();
+    let failure = memory
+        .acquire(CallContext::NORMAL, &attempt("b", 1))
+        .await
+        .unwrap_err();
     assert_eq!(failure.kind(), ErrorKind::Unavailable);
     assert_eq!(failure.sent(), Sent::No);
     let renewal = Renewal::new(name("a"), owner(1), Mode::Exclusive, token, Ttl::DEFAULT);
-    let answers = memory.renew(&[renewal.clone(), renewal]).await.answers;
+    let answers = memory
+        .renew(CallContext::NORMAL, &[renewal.clone(), renewal])
+        .await
+        .answers;
     assert!(answers.len() == 2 && answers.iter().all(Result::is_err));
-    assert!(memory.release(&name("a"), &owner(1), None).await.is_err());
-    assert!(memory.ping().await.is_err());
-    assert!(memory.inspect(&name("a")).await.is_err());
-    assert!(memory.scan("", None).await.is_err());
+    assert!(
+        memory
+            .release(CallContext::NORMAL, &name("a"), &owner(1), None)
+            .await
+            .is_err()
+    );
+    assert!(memory.ping(CallContext::NORMAL).await.is_err());
+    assert!(
+        memory
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .is_err()
+    );
+    assert!(memory.scan(CallContext::NORMAL, "", None).await.is_err());
     memory.unavailable(false);
     assert_eq!(events.try_recv(), Ok(Event::Reconnected));
-    assert!(!memory.inspect(&name("a")).await.unwrap().is_free());
-    assert!(memory.inspect(&name("b")).await.unwrap().is_free());
+    assert!(
+        !memory
+            .inspect(CallContext::NORMAL, &name("a"))
+            .await
+            .unwrap()
+            .is_free()
+    );
+    assert!(
+        memory
+            .inspect(CallContext::NORMAL, &name("b"))
+            .await
+            .unwrap()
+            .is_free()
+    );
     memory.unavailable(false);
     assert!(events.try_recv().is_err());
 }
@@ -189,7 +265,10 @@ async fn a_listing_has_every_name_once_and_takes_the_prefix_literally() {
     take(&memory, "axx*/1", 1).await;
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let page = memory.scan("a%_*/", after.as_ref()).await.unwrap();
+        let page = memory
+            .scan(CallContext::NORMAL, "a%_*/", after.as_ref())
+            .await
+            .unwrap();
         found.extend(page.entries.into_iter().map(|it| it.name));
         after = page.next;
         if after.is_none() {
@@ -202,7 +281,7 @@ async fn a_listing_has_every_name_once_and_takes_the_prefix_literally() {
     let before = Cursor::new("a".to_owned());
     assert!(
         memory
-            .scan("b", Some(&before))
+            .scan(CallContext::NORMAL, "b", Some(&before))
             .await
             .unwrap()
             .entries
@@ -224,11 +303,11 @@ async fn names_that_ended_without_a_release_are_swept() {
 #[tokio::test]
 async fn events_for_one_that_does_not_read_are_dropped() {
     let memory = Memory::new();
-    let mut events = memory.attach(&client(1));
+    let mut events = memory.attach(ClientHandle::new(client(1))).events;
     for _ in 0..=super::super::EVENT_BUFFER {
         take(&memory, "a", 1).await;
         memory.revoke("a");
     }
-    assert!(events.recv().await.is_some());
-    assert_eq!(events.len(), super::super::EVENT_BUFFER - 1);
+    let kept = std::iter::from_fn(|| events.try_recv().ok());
+    assert_eq!(kept.count(), super::super::EVENT_BUFFER);
 }

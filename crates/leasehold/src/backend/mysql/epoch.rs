@@ -24,7 +24,7 @@ use super::{
     statement::{Row, literal},
 };
 use crate::backend::{
-    Failure,
+    CallContext, Failure,
     common::{
         epoch::LatestEpoch,
         skew::{RESTORED, TOLERANCE},
@@ -152,6 +152,7 @@ impl Epoch {
     /// With `recheck`, it looks for a restore even if it has just done so.
     pub(super) async fn judge(
         &self,
+        cx: &CallContext,
         link: &Link,
         (server, row): (&Server, &Row),
         memory: Memory,
@@ -173,7 +174,7 @@ impl Epoch {
         let cached = checked.filter(|it| !recheck && is_recent(it));
         let identity = match identity.or(cached.map(|it| it.0)) {
             Some(identity) => identity,
-            None => self.identify(&link.query(CREATED).await?, 0, now),
+            None => self.identify(&link.query(cx, CREATED).await?, 0, now),
         };
         if !identity.starts_with(&server.identity) || !stored.is_current(&identity, memory) {
             return Ok((stored.floor, Standing::Outdated));
@@ -192,11 +193,11 @@ impl Epoch {
 
     /// Records the present server and table. It sets a base unless this is the first record, as far as
     /// this process can tell. Another client may be faster.
-    pub(super) async fn advance(&self, link: &Link) -> Result<(), Error> {
+    pub(super) async fn advance(&self, cx: &CallContext, link: &Link) -> Result<(), Error> {
         let (memory, now) = (self.memory(), link.config().clock.now());
         let greatest = "SELECT COALESCE(MAX(token), 0) FROM leasehold_locks";
         let query = format!("SELECT {COLUMNS}, ({greatest}), ({CREATED}) FROM {FROM}");
-        let reply = link.query(&query).await?;
+        let reply = link.query(cx, &query).await?;
         let (identity, row) = (self.identify(&reply, 6, now), reply.first()?);
         let stored = Stored::read(row)?;
         let Some(old) = stored.entry else {
@@ -206,7 +207,7 @@ impl Epoch {
                     .sleep_until(now.after(RESTORE_GRACE))
                     .await;
             }
-            return link.execute(&schema::raise_removed(0)).await;
+            return link.execute(cx, &schema::raise_removed(0)).await;
         };
         if stored.is_current(&identity, memory) {
             return Ok(());
@@ -234,7 +235,7 @@ impl Epoch {
         );
         let is_same = |server: &Server| server.salt == reply.server.salt;
         let write = |server: &Server| Vec::from_iter(is_same(server).then(|| update.clone()));
-        if link.commit(write).await? && base > stored.now + TOLERANCE {
+        if link.commit(cx, write).await? && base > stored.now + TOLERANCE {
             let server = link.config();
             tracing::info!(%server, base, "fencing tokens jump after a failover or restore");
         }

@@ -2,6 +2,7 @@
 
 use super::{failure::Error, link::Link, statement::Row};
 use crate::backend::{
+    CallContext,
     common::sql,
     health::{Check, Finding},
 };
@@ -32,14 +33,20 @@ pub(super) const SETTINGS: &str = "SELECT @@global.innodb_flush_log_at_trx_commi
     IF(@@global.log_bin, @@global.sync_binlog, NULL)";
 
 /// Reports the server's settings, and what is risky about the client's.
-pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Error> {
-    Ok([server(link).await?, link.config().warnings.clone()].concat())
+pub(super) async fn examine(cx: &CallContext, link: &Link) -> Result<Vec<Finding>, Error> {
+    Ok([server(cx, link).await?, link.config().warnings.clone()].concat())
 }
 
 /// Asks for each part alone, because the server may decline it.
-pub(super) async fn server(link: &Link) -> Result<Vec<Finding>, Error> {
-    let identity = link.query(IDENTITY).await.and_then(|it| identity(&it.rows));
-    let settings = link.query(SETTINGS).await.and_then(|it| settings(&it.rows));
+pub(super) async fn server(cx: &CallContext, link: &Link) -> Result<Vec<Finding>, Error> {
+    let identity = link
+        .query(cx, IDENTITY)
+        .await
+        .and_then(|it| identity(&it.rows));
+    let settings = link
+        .query(cx, SETTINGS)
+        .await
+        .and_then(|it| settings(&it.rows));
     Ok([
         or_unknown(identity, VERSION)?,
         or_unknown(settings, COMMITS)?,

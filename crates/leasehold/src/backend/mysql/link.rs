@@ -17,11 +17,7 @@ use super::{
     statement::{ResultSet, Row},
 };
 use crate::{
-    backend::{
-        Failure, Sent,
-        hedge::{self, Context},
-        register::Listener,
-    },
+    backend::{CallContext, Failure, Sent, hedge, register::Listener},
     error::ErrorKind,
 };
 
@@ -124,8 +120,8 @@ impl Link {
     }
 
     /// Runs one statement that changes nothing.
-    pub(super) async fn query(&self, statement: &str) -> Result<Reply, Error> {
-        self.retrying(Request::Read(statement))
+    pub(super) async fn query(&self, cx: &CallContext, statement: &str) -> Result<Reply, Error> {
+        self.retrying(cx, Request::Read(statement))
             .await
             .map(Reply::of_last_statement)
     }
@@ -133,16 +129,24 @@ impl Link {
     /// Runs several in one round trip.
     pub(super) async fn query_all<const N: usize>(
         &self,
+        cx: &CallContext,
         statements: [&str; N],
     ) -> Result<[ResultSet; N], Error> {
-        let (_, results) = self.retrying(Request::Read(&statements.join("; "))).await?;
+        let (_, results) = self
+            .retrying(cx, Request::Read(&statements.join("; ")))
+            .await?;
         results.try_into().map_err(|_| missing_result())
     }
 
     /// Runs the idempotent statements that begin an acquire. They take the place of an idle
     /// connection's ping, because the register repeats them when they are overdue.
-    pub(super) async fn open(&self, script: &str, writes: bool) -> Result<Reply, Error> {
-        self.retrying(Request::Open { script, writes })
+    pub(super) async fn open(
+        &self,
+        cx: &CallContext,
+        script: &str,
+        writes: bool,
+    ) -> Result<Reply, Error> {
+        self.retrying(cx, Request::Open { script, writes })
             .await
             .map(Reply::of_last_statement)
     }
@@ -150,53 +154,53 @@ impl Link {
     /// Runs a query in the background. A timeout would close a slow connection that renewals need, so
     /// the query is repeated instead.
     pub(super) async fn poll(&self, statement: &str) -> Result<Reply, Error> {
-        let context = Context {
-            lifetime: Some(POLL_LIFETIME),
-            is_background: true,
-            ..Context::default()
-        };
+        let first = &CallContext::NORMAL.lasting(POLL_LIFETIME);
+        let repeat = &first.repeated();
         let _polling = self.polling.acquire().await;
         // A ping may come first.
         let (clock, latency) = (&self.config().clock, self.pool.latency.get() * 3 / 2);
-        let poll = || self.retrying(Request::Poll(statement));
-        context
-            .scope(hedge::backed_up(clock, latency, poll(), poll))
+        let poll = |cx| self.retrying(cx, Request::Poll(statement));
+        hedge::backed_up(clock, latency, poll(first), || poll(repeat))
             .await
             .map(Reply::of_last_statement)
     }
 
     /// Runs one idempotent write whose outcome decides nothing.
-    pub(super) async fn execute(&self, statement: &str) -> Result<(), Error> {
-        self.retrying(Request::Execute(statement)).await.map(drop)
+    pub(super) async fn execute(&self, cx: &CallContext, statement: &str) -> Result<(), Error> {
+        self.retrying(cx, Request::Execute(statement))
+            .await
+            .map(drop)
     }
 
     /// Commits all of `writes` or none; `false` if one matched no row or lost a conflict, or if
     /// there are none for this server.
     pub(super) async fn commit(
         &self,
+        cx: &CallContext,
         writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
     ) -> Result<bool, Error> {
-        Ok(self.commit_or_read(writes, None).await?.is_ok())
+        Ok(self.commit_or_read(cx, writes, None).await?.is_ok())
     }
 
     /// The same. If a single write matches no row, the error is the reply to `query`, which is sent
     /// in the same request.
     pub(super) async fn commit_or_read(
         &self,
+        cx: &CallContext,
         writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
         query: Option<&str>,
     ) -> Result<Result<(), Option<Reply>>, Error> {
-        match self.request(Request::Commit(&writes, query)).await {
+        match self.request(cx, Request::Commit(&writes, query)).await {
             Err(error) if error.class == Class::Conflict => Ok(Err(None)),
             Ok(Some((_, results))) if results.is_empty() => Ok(Ok(())),
             reply => Ok(Err(reply?.map(Reply::of_last_statement))),
         }
     }
 
-    async fn retrying(&self, request: Request<'_>) -> Result<Response, Error> {
+    async fn retrying(&self, cx: &CallContext, request: Request<'_>) -> Result<Response, Error> {
         let mut retries = 0..RETRIES;
         loop {
-            match self.request(request).await {
+            match self.request(cx, request).await {
                 Err(error) if error.class == Class::Conflict && retries.next().is_some() => {}
                 reply => return reply?.ok_or_else(missing_result),
             }
@@ -204,12 +208,13 @@ impl Link {
     }
 
     /// A poll returns its connection sooner than a login, which takes at least four round trips.
-    async fn take(
-        &self,
+    async fn take<'a>(
+        &'a self,
+        cx: &'a CallContext,
         request: Request<'_>,
         skips_ping: bool,
-    ) -> Result<PooledConnection<'_>, Error> {
-        let may_wait = !matches!(request, Request::Poll(_)) && !Context::current().is_repeat;
+    ) -> Result<PooledConnection<'a>, Error> {
+        let may_wait = !matches!(request, Request::Poll(_)) && !cx.is_repeat();
         if may_wait && self.polling.available_permits() == 0 && self.is_busy() {
             let limit = (self.pool.latency.get() * 4).clamp(POLL_WAIT[0], POLL_WAIT[1]);
             drop(Box::pin(self.config().clock.within(limit, self.polling.acquire())).await);
@@ -219,18 +224,22 @@ impl Link {
             Request::Open { writes, .. } => writes,
             Request::Execute(_) | Request::Commit(..) => true,
         };
-        self.pool.take(writes, skips_ping).await
+        self.pool.take(cx, writes, skips_ping).await
     }
 
     /// Follows a switchover or a rotation of the user, and outlasts a short table lock. `None` if a
     /// write matched no row.
-    async fn request(&self, request: Request<'_>) -> Result<Option<Response>, Error> {
+    async fn request(
+        &self,
+        cx: &CallContext,
+        request: Request<'_>,
+    ) -> Result<Option<Response>, Error> {
         let config = self.config();
         let begun = config.clock.now();
         let (mut has_moved, mut has_warned, mut was_denied) = (false, false, false);
         let mut skips_ping = matches!(request, Request::Open { .. });
         loop {
-            let mut pooled = self.take(request, mem::take(&mut skips_ping)).await?;
+            let mut pooled = self.take(cx, request, mem::take(&mut skips_ping)).await?;
             let error = match self.send(&mut pooled, request).await {
                 Ok(results) => {
                     let server = Arc::clone(&pooled.session.server);

@@ -63,6 +63,8 @@ struct Tally {
 pub(super) struct Ticket {
     pub(super) address: SocketAddr,
     logins: Arc<Logins>,
+    /// An earlier copy of the login is still pending.
+    is_repeat: bool,
     begun: Instant,
     /// The round in which it was established.
     round: OnceLock<u64>,
@@ -95,9 +97,10 @@ impl Tally {
 }
 
 impl Ticket {
-    pub(super) fn new(logins: &Arc<Logins>, address: SocketAddr) -> Self {
+    pub(super) fn new(logins: &Arc<Logins>, address: SocketAddr, is_repeat: bool) -> Self {
         Self {
             address,
+            is_repeat,
             logins: Arc::clone(logins),
             begun: Instant::ORIGIN,
             round: OnceLock::new(),
@@ -152,7 +155,7 @@ impl Ticket {
                 // was slow.
                 let next = if tally.round == first_round {
                     tally.next_start(now)?
-                } else if now - arrived < hedge::DELAY && !hedge::Context::current().is_repeat {
+                } else if now - arrived < hedge::DELAY && !self.is_repeat {
                     now
                 } else {
                     let paced = tally.last_start.map_or(now, |it| it.after(hedge::DELAY));
@@ -225,15 +228,15 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
     use super::*;
-    use crate::backend::Reply;
+    use crate::backend::BoxFuture;
 
     /// Attempts a login about once a second for an hour. Returns how many reached the server.
-    async fn connections(handshake: fn() -> Reply<'static, Result<(), Error>>) -> u32 {
+    async fn connections(handshake: fn() -> BoxFuture<'static, Result<(), Error>>) -> u32 {
         let (clock, logins) = (Clock::virtual_time(), Arc::default());
         let (second, count) = (Duration::from_secs(1), AtomicU32::new(0));
         for _ in 0..3600 {
             let next = clock.now().after(second);
-            let ticket = Ticket::new(&logins, ([127, 0, 0, 1], 1).into());
+            let ticket = Ticket::new(&logins, ([127, 0, 0, 1], 1).into(), false);
             let login = ticket.run(&clock, |ticket| {
                 count.fetch_add(1, Relaxed);
                 ticket.established();
@@ -260,7 +263,7 @@ mod tests {
             let clock = Clock::virtual_time();
             let connected = clock.now().after(Duration::from_millis(connect_millis));
             let (timer, (handshake, completed)) = (clock.clone(), oneshot::channel());
-            let ticket = Ticket::new(&Arc::default(), ([127, 0, 0, 1], 1).into());
+            let ticket = Ticket::new(&Arc::default(), ([127, 0, 0, 1], 1).into(), false);
             let login = ticket.run(&clock, |ticket| async move {
                 timer.sleep_until(connected).await;
                 ticket.established();

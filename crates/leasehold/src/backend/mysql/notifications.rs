@@ -16,7 +16,7 @@ use tokio::{runtime::Handle, sync::Notify, task::JoinHandle};
 use super::{link::Link, statement::literal};
 use crate::{
     backend::{
-        ClientId, Failure,
+        CallContext, ClientId, Failure,
         register::{Change, Listener, NEXT_UP, catch_panic, wire},
     },
     task::spawn_on,
@@ -265,7 +265,7 @@ async fn clean_up(link: &Link) -> Result<bool, Failure> {
     let ids = ids.collect::<Result<Vec<_>, _>>()?.join(", ");
     if !ids.is_empty() {
         let delete = format!("DELETE FROM leasehold_news WHERE id IN ({ids})");
-        link.execute(&delete).await?;
+        link.execute(CallContext::NORMAL, &delete).await?;
     }
     Ok(expired.len() < BATCH)
 }

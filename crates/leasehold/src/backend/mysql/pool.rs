@@ -25,9 +25,9 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure,
+        CallContext, Failure,
         common::{dials::DialPermit, gate::Gate, stall, text::one_line},
-        hedge::{self, Context, Latency},
+        hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
@@ -95,6 +95,8 @@ pub(super) struct PooledConnection<'a> {
     /// When it was last used, if its ping was skipped.
     pub(super) idle_since: Option<Instant>,
     pool: &'a Pool,
+    /// That of the call which has taken it.
+    cx: &'a CallContext,
     _room: SemaphorePermit<'a>,
 }
 
@@ -122,32 +124,33 @@ impl Pool {
     /// A connection that is idle, or a new one. Fails while earlier statements are blocked on the
     /// server: for a write if one is, for a read if [`MOST`] are. With `skips_ping`, the connection
     /// may be dead.
-    pub(super) async fn take(
-        self: &Arc<Self>,
+    pub(super) async fn take<'a>(
+        self: &'a Arc<Self>,
+        cx: &'a CallContext,
         writes: bool,
         skips_ping: bool,
-    ) -> Result<PooledConnection<'_>, Error> {
-        let context = Context::current();
-        let room = self.gate.admit(context);
-        let room = (self.config.clock).within(context.timeout(self.config.call_timeout), room);
+    ) -> Result<PooledConnection<'a>, Error> {
+        let room = self.gate.admit(cx);
+        let room = (self.config.clock).within(cx.timeout(self.config.call_timeout), room);
         let Some(room) = room.await else {
             return Err(Error::timed_out());
         };
         let mut idle_since = None;
-        let is_next = context.is_urgent() || self.queue(context).available_permits() > 0;
-        let session = match self.take_idle(context, |_| is_next) {
+        let is_next = cx.is_urgent() || self.queue(cx).available_permits() > 0;
+        let session = match self.take_idle(cx, |_| is_next) {
             Some(idle) if self.is_fresh(&idle) => idle.session,
             Some(idle) if skips_ping && lock(&self.abandoned).is_empty() => {
                 idle_since = Some(idle.used);
                 idle.session
             }
-            Some(idle) => Box::pin(self.revive(idle, context)).await?,
-            None => Box::pin(self.open(context)).await?,
+            Some(idle) => Box::pin(self.revive(idle, cx)).await?,
+            None => Box::pin(self.open(cx)).await?,
         };
         let mut pooled = PooledConnection {
             session,
             idle_since,
             pool: self,
+            cx,
             _room: room,
         };
         let tolerated = if writes { 0 } else { MOST - 1 };
@@ -194,20 +197,20 @@ impl Pool {
 
     /// The most recently used connection that `is_usable`. A repeat gets only one that has just served
     /// a repeat: others may be dead, and on a slow server it would close them by being cancelled.
-    fn take_idle(&self, context: Context, is_usable: impl Fn(&Idle) -> bool) -> Option<Idle> {
+    fn take_idle(&self, cx: &CallContext, is_usable: impl Fn(&Idle) -> bool) -> Option<Idle> {
         let (now, server) = (self.config.clock.now(), self.server.load(Ordering::Relaxed));
         let mut idle = lock(&self.idle);
         idle.retain(|it| it.session.server.salt == server);
         let newest = idle.last().map(|it| it.used);
         idle.retain(|it| now - it.used < MAX_IDLE || Some(it.used) == newest);
-        let fits = |it: &Idle| !context.is_repeat || it.by_repeat && self.is_fresh(it);
+        let fits = |it: &Idle| !cx.is_repeat() || it.by_repeat && self.is_fresh(it);
         idle.iter()
             .rposition(|it| fits(it) && is_usable(it))
             .map(|at| idle.remove(at))
     }
 
-    fn queue(&self, context: Context) -> &Semaphore {
-        &self.queues[usize::from(context.is_repeat)]
+    fn queue(&self, cx: &CallContext) -> &Semaphore {
+        &self.queues[usize::from(cx.is_repeat())]
     }
 
     fn has_sessions(&self) -> bool {
@@ -233,13 +236,13 @@ impl Pool {
     }
 
     /// An idle connection once it has answered a ping, or another if that is ready earlier.
-    async fn revive(self: &Arc<Self>, mut idle: Idle, context: Context) -> Result<Session, Error> {
+    async fn revive(self: &Arc<Self>, mut idle: Idle, cx: &CallContext) -> Result<Session, Error> {
         let (clock, sent) = (&self.config.clock, self.config.clock.now());
-        let limit = context.timeout(self.config.call_timeout);
+        let limit = cx.timeout(self.config.call_timeout);
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
             self.sleep(self.latency.overdue()).await;
-            stall::replacement(clock, || async { self.open(context).await.ok() }).await
+            stall::replacement(clock, || async { self.open(cx).await.ok() }).await
         };
         let other = tokio::select! { biased;
             pong = ping => match pong {
@@ -256,22 +259,22 @@ impl Pool {
         drop(idle);
         match other {
             Some(other) => Ok(other),
-            None => self.open(context).await,
+            None => self.open(cx).await,
         }
     }
 
     /// A new connection, or one that becomes idle before a login may begin, while the login is
     /// overdue, or just after it has failed. A renewal and its repeats wait for no other login.
-    async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
+    async fn open(self: &Arc<Self>, cx: &CallContext) -> Result<Session, Error> {
         let (clock, begun) = (&self.config.clock, self.config.clock.now());
-        let deadline = begun.after(context.timeout(self.config.connect_timeout));
+        let deadline = begun.after(cx.timeout(self.config.connect_timeout));
         let next = async {
-            if context.is_urgent() {
+            if cx.is_urgent() {
                 return Continue(self.gate.dial_limiter.acquire_now());
             }
-            let _first = self.queue(context).acquire().await;
+            let _first = self.queue(cx).acquire().await;
             tokio::select! { biased;
-                session = self.next_returned(context, |it| self.is_fresh(it)) => Break(session),
+                session = self.next_returned(cx, |it| self.is_fresh(it)) => Break(session),
                 permit = self.gate.dial_limiter.acquire() => Continue(permit),
             }
         };
@@ -281,23 +284,23 @@ impl Pool {
             None => return Err(Error::timed_out()),
         };
         let (caller, opened) = oneshot::channel();
-        spawn(Arc::clone(self).log_in(permit, caller, context.is_repeat));
+        spawn(Arc::clone(self).log_in(permit, caller, cx.is_repeat()));
         let returned = async {
-            if context.is_urgent_repeat() {
+            if cx.is_urgent_repeat() {
                 // A connection that has just answered is alive. On a slow server it stays with the
                 // first requests, because a repeat is often cancelled, which closes it.
                 let is_usable = |it: &Idle| match self.gate.congestion.is_present() {
                     true => it.by_repeat && self.is_fresh(it),
                     false => it.used >= begun,
                 };
-                return self.next_returned(Context::default(), is_usable).await;
+                return self.next_returned(CallContext::NORMAL, is_usable).await;
             }
             // Not scaled by the latency: the slower the server, the more a login costs. A renewal
             // should end before its repeat begins, because the loser's connection is closed.
-            let ttl = context.lifetime.filter(|_| context.is_urgent());
+            let ttl = cx.lifetime().filter(|_| cx.is_urgent());
             let wait = ttl.map_or(hedge::DELAY, |it| (it / 8).min(hedge::DELAY / 2));
             self.sleep(wait).await;
-            self.next_returned(context, |it| self.is_fresh(it)).await
+            self.next_returned(cx, |it| self.is_fresh(it)).await
         };
         let opened = tokio::select! { biased;
             opened = clock.within(deadline - clock.now(), opened) => {
@@ -307,9 +310,9 @@ impl Pool {
         };
         match opened {
             // The server may be out of connections, or the password rotated. The open ones still work.
-            Err(error) if !context.is_repeat && self.has_sessions() => {
+            Err(error) if !cx.is_repeat() && self.has_sessions() => {
                 let limit = hedge::DELAY.min(self.config.call_timeout / 2);
-                let shared = clock.within(limit, self.share(context, begun)).await;
+                let shared = clock.within(limit, self.share(cx, begun)).await;
                 shared.flatten().ok_or(error)
             }
             opened => opened,
@@ -317,7 +320,7 @@ impl Pool {
     }
 
     /// A connection that is fresh or has answered `since` then; `None` once all are closed.
-    async fn share(&self, context: Context, since: Instant) -> Option<Session> {
+    async fn share(&self, cx: &CallContext, since: Instant) -> Option<Session> {
         let all_closed = async {
             while self.has_sessions() {
                 self.sleep(hedge::DELAY / 20).await;
@@ -325,16 +328,16 @@ impl Pool {
         };
         let is_usable = |it: &Idle| it.used >= since || self.is_fresh(it);
         tokio::select! { biased;
-            session = self.next_returned(context, is_usable) => Some(session),
+            session = self.next_returned(cx, is_usable) => Some(session),
             () = all_closed => None,
         }
     }
 
     /// The most recently used connection, as soon as it `is_usable` without a ping.
-    async fn next_returned(&self, context: Context, is_usable: impl Fn(&Idle) -> bool) -> Session {
+    async fn next_returned(&self, cx: &CallContext, is_usable: impl Fn(&Idle) -> bool) -> Session {
         loop {
             let returned = self.returned.notified();
-            match self.take_idle(context, &is_usable) {
+            match self.take_idle(cx, &is_usable) {
                 Some(idle) => return idle.session,
                 None => returned.await,
             }
@@ -402,10 +405,8 @@ impl PooledConnection<'_> {
         let (config, session) = (&self.pool.config, &mut self.session);
         let unanswered = Unanswered(self.pool, (session.server.salt, session.thread));
         let request = session.connection.run(script);
-        let (limit, sent) = (
-            Context::current().timeout(config.call_timeout),
-            config.clock.now(),
-        );
+        let limit = self.cx.timeout(config.call_timeout);
+        let sent = config.clock.now();
         let answer = config.clock.within(limit, request).await;
         if let Some(Ok(_)) = answer {
             let latency = config.clock.now() - sent;
@@ -427,7 +428,7 @@ impl PooledConnection<'_> {
 
     /// Gives back a connection that has answered all that it was asked.
     pub(super) fn put_back(self) {
-        self.pool.put(self.session, Context::current().is_repeat);
+        self.pool.put(self.session, self.cx.is_repeat());
     }
 
     /// Id, seconds and state of the abandoned threads that are blocked, if more than `tolerated`

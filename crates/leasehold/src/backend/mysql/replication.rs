@@ -1,7 +1,10 @@
 //! Whether a failover can lose commits, as far as the primary shows it.
 
 use super::{failure::Error, link::Link, semi_sync::SemiSync, server::Variables};
-use crate::backend::health::{Check, Finding};
+use crate::backend::{
+    CallContext,
+    health::{Check, Finding},
+};
 
 const REPLICAS: Check = Check::new(
     "replicas",
@@ -35,20 +38,20 @@ struct Topology {
     is_required: bool,
 }
 
-pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Error> {
-    super::health::or_unknown(survey(link).await, REPLICAS)
+pub(super) async fn examine(cx: &CallContext, link: &Link) -> Result<Vec<Finding>, Error> {
+    super::health::or_unknown(survey(cx, link).await, REPLICAS)
 }
 
-async fn survey(link: &Link) -> Result<Vec<Finding>, Error> {
-    let settings = Variables::new(&link.query(SETTINGS).await?.rows);
-    let status = Variables::new(&link.query(STATUS).await?.rows);
+async fn survey(cx: &CallContext, link: &Link) -> Result<Vec<Finding>, Error> {
+    let settings = Variables::new(&link.query(cx, SETTINGS).await?.rows);
+    let status = Variables::new(&link.query(cx, STATUS).await?.rows);
     // MariaDB shows the numbers to everybody.
     let replicas = match status.number("slaves_connected") {
-        None => count(link, ["SHOW REPLICAS", "SHOW SLAVE HOSTS"]).await?,
+        None => count(cx, link, ["SHOW REPLICAS", "SHOW SLAVE HOSTS"]).await?,
         known => known,
     };
     let sources = match status.number("slaves_running") {
-        None => count(link, ["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?,
+        None => count(cx, link, ["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?,
         known => known,
     };
     let topology = Topology {
@@ -65,9 +68,9 @@ async fn survey(link: &Link) -> Result<Vec<Finding>, Error> {
 }
 
 /// The number of rows of the first spelling that the server knows and permits.
-async fn count(link: &Link, spellings: [&str; 2]) -> Result<Option<u64>, Error> {
+async fn count(cx: &CallContext, link: &Link, spellings: [&str; 2]) -> Result<Option<u64>, Error> {
     for statement in spellings {
-        match link.query(statement).await {
+        match link.query(cx, statement).await {
             Ok(reply) => return Ok(Some(reply.rows.len() as u64)),
             Err(it) if it.is_declined() => {}
             Err(error) => return Err(error),

@@ -9,7 +9,7 @@ use super::{
     statement::Row,
 };
 use crate::backend::{
-    Cause, Failure, Finding, Sent,
+    CallContext, Cause, Failure, Finding, Sent,
     common::sql::{self, Defect, Severity},
 };
 
@@ -87,6 +87,7 @@ pub(super) fn raise_removed(token: i64) -> String {
 
 /// Creates the tables if they are missing, and checks them and the server.
 pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
+    let cx = CallContext::NORMAL;
     let checks = [
         health::IDENTITY,
         health::SETTINGS,
@@ -94,7 +95,7 @@ pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
         DEFINITION,
         HAS_REMOVED,
     ];
-    let (findings, has_removed) = match link.query_all(checks).await {
+    let (findings, has_removed) = match link.query_all(cx, checks).await {
         Ok([identity, settings, tables, definition, removed]) if tables.rows.len() == 2 => {
             let server = [
                 health::identity(&identity.rows)?,
@@ -106,22 +107,26 @@ pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
         Err(error) if !error.is_declined() => return Err(error.into()),
         // A table, a column, a privilege or a setting is missing.
         _ => {
-            create(link).await?;
-            ([health::server(link).await?, examine(link).await?], false)
+            create(cx, link).await?;
+            (
+                [health::server(cx, link).await?, examine(cx, link).await?],
+                false,
+            )
         }
     };
     for finding in findings.iter().flatten() {
         link.config().acknowledged.log(finding, link.config());
     }
     // `insert_if_missing` adds no lock's row while this one is missing.
-    if !has_removed && link.query(HAS_REMOVED).await?.rows.is_empty() {
-        link.execute(&raise_removed(0)).await?;
+    if !has_removed && link.query(cx, HAS_REMOVED).await?.rows.is_empty() {
+        link.execute(cx, &raise_removed(0)).await?;
     }
     Ok(())
 }
 
 /// Runs `request`, and again after creating the tables if they have been dropped.
 pub(super) async fn with_tables<T, F>(
+    cx: &CallContext,
     link: &Link,
     request: impl Fn() -> F + Send,
 ) -> Result<T, Failure>
@@ -135,14 +140,14 @@ where
     }
     let clock = &link.config().clock;
     clock.sleep_until(clock.now().after(RESTORE_GRACE)).await;
-    create(link).await?;
+    create(cx, link).await?;
     Ok(request().await?)
 }
 
-async fn create(link: &Link) -> Result<(), Failure> {
-    if link.query(TABLES).await?.rows.len() < 2 {
+async fn create(cx: &CallContext, link: &Link) -> Result<(), Failure> {
+    if link.query(cx, TABLES).await?.rows.len() < 2 {
         for statement in STATEMENTS.split(";\n") {
-            let created = link.execute(statement).await;
+            let created = link.execute(cx, statement).await;
             created.map_err(|error| refused(error.failure))?;
         }
     }
@@ -150,8 +155,8 @@ async fn create(link: &Link) -> Result<(), Failure> {
 }
 
 /// Reports how the lock table differs from `schema.sql`. Fails if it cannot work.
-pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Failure> {
-    findings(&link.query(DEFINITION).await?.rows)
+pub(super) async fn examine(cx: &CallContext, link: &Link) -> Result<Vec<Finding>, Failure> {
+    findings(&link.query(cx, DEFINITION).await?.rows)
 }
 
 fn findings(rows: &[Row]) -> Result<Vec<Finding>, Failure> {

@@ -50,7 +50,7 @@ impl Session {
         latency: Option<Duration>,
         sessions: &Arc<()>,
     ) -> Result<Self, Error> {
-        let calls = config.activity.calls();
+        let calls = config.activity.clients().calls();
         let (endpoint, user) = &config.current_endpoint().await?;
         let password = async { Some(endpoint.password.clone()) };
         let attempt = config
@@ -81,23 +81,32 @@ impl Session {
             let connection = Connection::open(endpoint, None).await?;
             return Self::set_up(config, connection, user, sessions).await;
         }
-        let open = |address| async move {
-            let (ticket, endpoint) = (Ticket::new(&config.logins, address), endpoint.clone());
+        let open = |address, is_repeat| async move {
+            let ticket = Ticket::new(&config.logins, address, is_repeat);
+            let endpoint = endpoint.clone();
             let login = ticket.run(&config.clock, |ticket| async move {
                 Connection::open(&endpoint, Some(&ticket)).await
             });
             Self::set_up(config, login.await?, user, sessions).await
         };
-        let attempt = |address| async move {
-            match open(address).await {
+        let attempt = |address, is_repeat| async move {
+            match open(address, is_repeat).await {
                 Err(error) if error.failure.is_transient() => Err(io::Error::other(error.failure)),
                 opened => Ok(opened),
             }
         };
-        let race = || async { net::race(&endpoint.host, endpoint.port, attempt).await? };
+        let race = |is_repeat| async move {
+            let attempt = move |address| attempt(address, is_repeat);
+            net::race(&endpoint.host, endpoint.port, attempt).await?
+        };
         match latency {
-            Some(it) => hedge::backed_up(&config.clock, it * ROUND_TRIPS / 2, race(), race).await,
-            None => race().await,
+            Some(it) => {
+                hedge::backed_up(&config.clock, it * ROUND_TRIPS / 2, race(false), || {
+                    race(true)
+                })
+                .await
+            }
+            None => race(false).await,
         }
     }
 

@@ -30,11 +30,11 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Cursor, Failure, Finding,
+        CallContext, ClientId, Cursor, Failure, Finding,
         common::{skew, sql},
         register::{
-            Change, Found, Listener, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped, SweepRange,
-            Written,
+            Change, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped,
+            SweepRange, Written,
         },
     },
     error::ErrorKind,
@@ -99,6 +99,7 @@ impl Table {
     /// The statements in `insert` precede the first read, in the same round trip.
     async fn select(
         &self,
+        cx: &CallContext,
         key: &str,
         opens: bool,
         mut insert: Option<String>,
@@ -109,9 +110,13 @@ impl Table {
         for _ in 0..ADVANCES {
             let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
             let reply = match insert.take() {
-                Some(insert) => self.link.open(&format!("{insert}; {select}"), true).await?,
-                None if opens => self.link.open(&select, false).await?,
-                None => self.link.query(&select).await?,
+                Some(insert) => {
+                    self.link
+                        .open(cx, &format!("{insert}; {select}"), true)
+                        .await?
+                }
+                None if opens => self.link.open(cx, &select, false).await?,
+                None => self.link.query(cx, &select).await?,
             };
             let (server, row) = (&*reply.server, reply.first()?);
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
@@ -122,10 +127,10 @@ impl Table {
             }
             let judged = self
                 .epoch
-                .judge(&self.link, (server, row), memory, recheck, identity);
+                .judge(cx, &self.link, (server, row), memory, recheck, identity);
             let (floor, standing) = judged.await?;
             if standing == Standing::Outdated || standing == Standing::Unrecorded && opens {
-                match self.epoch.advance(&self.link).await {
+                match self.epoch.advance(cx, &self.link).await {
                     Ok(()) => continue,
                     // A user who may only read grants nothing.
                     Err(error) if !opens && error.failure.kind() == ErrorKind::Denied => {}
@@ -137,12 +142,16 @@ impl Table {
         Err(Failure::unavailable("the primary keeps changing").into())
     }
 
-    async fn select_or_insert(&self, key: &str) -> Result<Option<Found<i64>>, Error> {
+    async fn select_or_insert(
+        &self,
+        cx: &CallContext,
+        key: &str,
+    ) -> Result<Option<Found<i64>>, Error> {
         if !self.lacks_prepare.load(Relaxed)
             && self.recent.insert(key, self.link.config().clock.now())
         {
             match self
-                .select(key, true, Some(self.insert_if_missing(key)))
+                .select(cx, key, true, Some(self.insert_if_missing(key)))
                 .await
             {
                 // It failed before `EXECUTE`, as at the limit of `max_prepared_stmt_count`.
@@ -155,11 +164,11 @@ impl Table {
                 found => return found,
             }
         }
-        if let Some(found) = self.select(key, true, None).await? {
+        if let Some(found) = self.select(cx, key, true, None).await? {
             return Ok(Some(found));
         }
-        self.link.execute(&self.insert_empty(key)).await?;
-        self.select(key, true, None).await
+        self.link.execute(cx, &self.insert_empty(key)).await?;
+        self.select(cx, key, true, None).await
     }
 
     /// Statements that insert an empty row, unless there is one or a restore has yet to fill the
@@ -192,6 +201,7 @@ impl Table {
     /// Makes all `changes` or none. If they are a `swap` that loses, it may return the row.
     async fn replace(
         &self,
+        cx: &CallContext,
         changes: &[Change<'_, i64>],
         swap: Option<&Swap<'_, i64>>,
     ) -> Result<Swapped<i64>, Failure> {
@@ -217,8 +227,8 @@ impl Table {
         // An acquire may inherit a holder's token, so it always checks for a restore.
         let identifies = swap.is_some_and(|it| it.opens || self.is_check_due());
         let select = swap.map(|it| query(it.change.key, identifies, it.change.text.lines().next()));
-        let commit = || Box::pin(self.link.commit_or_read(writes, select.as_deref()));
-        let reply = match schema::with_tables(&self.link, commit).await? {
+        let commit = || Box::pin(self.link.commit_or_read(cx, writes, select.as_deref()));
+        let reply = match schema::with_tables(cx, &self.link, commit).await? {
             Ok(()) => return Ok((Written::Done(vec![Some(version); changes.len()]), None)),
             Err(None) => return Ok((Written::Changed, None)),
             Err(Some(reply)) => reply,
@@ -226,7 +236,7 @@ impl Table {
         let winner = async {
             let (server, row) = (&*reply.server, reply.first().ok()?);
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
-            let judged = (self.epoch).judge(&self.link, (server, row), memory, false, identity);
+            let judged = (self.epoch).judge(cx, &self.link, (server, row), memory, false, identity);
             // Anything else is left to the next read.
             let (floor, Standing::Current) = judged.await.ok()? else {
                 return None;
@@ -238,11 +248,11 @@ impl Table {
 
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
     /// statements, and a row that was written meanwhile stays.
-    async fn sweep(&self) -> Result<(), Error> {
+    async fn sweep(&self, cx: &CallContext) -> Result<(), Error> {
         let select = format!("{UNUSED} LIMIT {PURGE_BATCH}");
         loop {
             let (mut greatest, mut unchanged) = (0, Vec::new());
-            for row in self.link.query(&select).await?.rows {
+            for row in self.link.query(cx, &select).await?.rows {
                 let (name, version) = (row.bytes(0).unwrap_or_default(), row.get::<i64>(1)?);
                 unchanged.push(format!("name = {} AND version = {version}", binary(name)));
                 greatest = row.get::<i64>(2)?.max(greatest);
@@ -250,19 +260,21 @@ impl Table {
             if unchanged.is_empty() {
                 return Ok(());
             }
-            self.link.execute(&schema::raise_removed(greatest)).await?;
+            self.link
+                .execute(cx, &schema::raise_removed(greatest))
+                .await?;
             // Otherwise it would go on deleting rows one by one, as they come of age.
             let is_last = unchanged.len() < PURGE_BATCH;
             let unchanged = unchanged.join(" OR ");
             let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
-            if !self.link.commit(|_| vec![delete.clone()]).await? || is_last {
+            if !self.link.commit(cx, |_| vec![delete.clone()]).await? || is_last {
                 return Ok(());
             }
         }
     }
 
-    async fn names(&self, select: &str) -> Result<Vec<String>, Failure> {
-        let reply = schema::with_tables(&self.link, || self.link.query(select)).await?;
+    async fn names(&self, cx: &CallContext, select: &str) -> Result<Vec<String>, Failure> {
+        let reply = schema::with_tables(cx, &self.link, || self.link.query(cx, select)).await?;
         let names = reply.rows.iter().filter_map(|it| it.text(0));
         Ok(names.map(Into::into).collect())
     }
@@ -271,29 +283,44 @@ impl Table {
 impl Register for Table {
     type Version = i64;
 
-    fn name(&self) -> &'static str {
-        "mysql"
+    fn properties(&self) -> Properties {
+        Properties {
+            max_in_flight: super::pool::MOST,
+            writes_several: true,
+            can_forget_holds: true,
+            notifies: true,
+            polls: true,
+            ..Properties::new("mysql")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        schema::with_tables(&self.link, || Box::pin(self.select(key, false, None))).await
+    async fn read(&self, cx: &CallContext, key: &str) -> Result<Option<Found<i64>>, Failure> {
+        schema::with_tables(cx, &self.link, || {
+            Box::pin(self.select(cx, key, false, None))
+        })
+        .await
     }
 
-    async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
+    async fn open(&self, cx: &CallContext, key: &str) -> Result<Option<Found<i64>>, Failure> {
         let found =
-            schema::with_tables(&self.link, || Box::pin(self.select_or_insert(key))).await?;
+            schema::with_tables(cx, &self.link, || Box::pin(self.select_or_insert(cx, key)))
+                .await?;
         Ok(found.inspect(|it| {
             self.notifications
                 .observe(&it.text, self.link.config().clock.now())
         }))
     }
 
-    async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
-        Ok(self.replace(changes, None).await?.0)
+    async fn write(
+        &self,
+        cx: &CallContext,
+        changes: &[Change<'_, i64>],
+    ) -> Result<Written<i64>, Failure> {
+        Ok(self.replace(cx, changes, None).await?.0)
     }
 
-    async fn swap(&self, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
-        self.replace(&[swap.change], Some(&swap)).await
+    async fn swap(&self, cx: &CallContext, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
+        self.replace(cx, &[swap.change], Some(&swap)).await
     }
 
     fn base(&self) -> u64 {
@@ -304,22 +331,15 @@ impl Register for Table {
         self.epoch.latest.grace_period()
     }
 
-    fn max_in_flight(&self) -> usize {
-        super::pool::MOST
-    }
-
-    fn writes_several(&self) -> bool {
-        true
-    }
-
     /// With the values, because reading each would take many round trips on a small pool.
     async fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<i64>, Failure> {
         let select = page(prefix, Cursor::text(cursor)?);
-        let reply = schema::with_tables(&self.link, || self.link.query(&select)).await?;
+        let reply = schema::with_tables(cx, &self.link, || self.link.query(cx, &select)).await?;
         let mut keys = Vec::new();
         for row in &reply.rows {
             if let Some(key) = row.text(0) {
@@ -331,44 +351,33 @@ impl Register for Table {
         Ok((keys, next))
     }
 
-    fn can_forget_holds(&self) -> bool {
-        true
-    }
-
-    async fn purge(&self) -> Result<(), Failure> {
-        Ok(self.sweep().await?)
+    async fn purge(&self, cx: &CallContext) -> Result<(), Failure> {
+        Ok(self.sweep(cx).await?)
     }
 
     async fn stale_keys(
         &self,
+        cx: &CallContext,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
         let (remaining, order) = sql::sweep_clauses(range, |it| binary(it.as_bytes()));
         let rows = format!("SELECT name FROM leasehold_locks WHERE {remaining}");
         let last = format!("{rows} {order} LIMIT {}, 1", SWEEP_STEP - 1);
-        let last = self.names(&last).await?.pop();
+        let last = self.names(cx, &last).await?.pop();
         let up_to = if range.is_descending { ">=" } else { "<=" };
         let bound = |last: &String| format!("AND name {up_to} {}", binary(last.as_bytes()));
         let bound = last.as_ref().map(bound).unwrap_or_default();
         let over = format!("{rows} {bound} AND ({SEEMS_OVER}) IS TRUE LIMIT {SWEEP_STEP}");
-        Ok((self.names(&over).await?, last))
+        Ok((self.names(cx, &over).await?, last))
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        let mut findings = health::examine(&self.link).await?;
-        let now = async { self.link.query(NOW).await?.first()?.get(0) };
+    async fn diagnose(&self, cx: &CallContext) -> Result<Vec<Finding>, Failure> {
+        let mut findings = health::examine(cx, &self.link).await?;
+        let now = async { self.link.query(cx, NOW).await?.first()?.get(0) };
         findings.push(skew::examine(&self.link.config().clock, now).await?);
-        findings.extend(replication::examine(&self.link).await?);
-        findings.extend(schema::examine(&self.link).await?);
+        findings.extend(replication::examine(cx, &self.link).await?);
+        findings.extend(schema::examine(cx, &self.link).await?);
         Ok(findings)
-    }
-
-    fn tells(&self) -> bool {
-        true
-    }
-
-    fn polls(&self) -> bool {
-        true
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

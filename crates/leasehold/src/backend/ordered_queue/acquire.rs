@@ -18,7 +18,7 @@ use super::{
     wire::EntryValue,
 };
 use crate::{
-    backend::{Failure, MultiAttempt, Sent, hedge::Context, register::catch_panic},
+    backend::{CallContext, Failure, MultiAttempt, Sent, register::catch_panic},
     task::spawn_on,
 };
 
@@ -31,6 +31,7 @@ pub async fn acquire<S: QueueStore>(
     ordered: &Arc<OrderedQueue<S>>,
     request: &Request,
 ) -> Result<Attempt, Failure> {
+    ordered.check_name(&request.name);
     check::<S>(request)?;
     let message = |reply| Message::Acquire(request.clone(), ordered.clock.now(), reply);
     ordered.call(&request.name, &request.owner, message).await
@@ -41,6 +42,7 @@ pub async fn acquire_all<S: QueueStore>(
     ordered: &Arc<OrderedQueue<S>>,
     requests: &[Request],
 ) -> Result<MultiAttempt, Failure> {
+    requests.iter().for_each(|it| ordered.check_name(&it.name));
     requests.iter().try_for_each(check::<S>)?;
     let (sent, requests) = (ordered.clock.now(), requests.to_vec());
     let borrow = |it: &Request| ordered.call(&it.name, &it.owner, Message::Lend);
@@ -128,8 +130,8 @@ impl<S: QueueStore> Task<S> {
         {
             let (ordered, entries) = (&self.ordered, [waiter.entry.clone(), blocker.clone()]);
             let (kept, same) = join!(
-                ordered.keeps(&waiter.session, sent),
-                ordered.store.check(&entries)
+                ordered.keeps(CallContext::NORMAL, &waiter.session, sent),
+                ordered.store.check(CallContext::NORMAL, &entries)
             );
             if kept? & (same? == [true, true]) {
                 let behind = behind.clone().aged(sent - *at, ordered.store.can_watch());
@@ -236,8 +238,8 @@ impl<S: QueueStore> Task<S> {
         self.promote(token, handed_over(ttl));
         if !is_covered {
             let renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, whole);
-            let renew = Box::pin(self.renew(&renewal, &Edit::None, sent));
-            let renewed = Context::lasting(ttl.get()).scope(renew).await?;
+            let cx = CallContext::NORMAL.urgent(ttl.get());
+            let renewed = Box::pin(self.renew(&cx, &renewal, &Edit::None, sent)).await?;
             if !matches!(renewed, Renewed::Renewed(_)) {
                 self.forget();
             }
@@ -285,9 +287,13 @@ impl<S: QueueStore> Task<S> {
             Stage::Absent | Stage::Creating(_) if is_first => {
                 (self.queue_for_session(whole, waiting).await?, false)
             }
-            Stage::Absent | Stage::Creating(_) => {
-                (self.ordered.store.session(whole, waiting).await?, false)
-            }
+            Stage::Absent | Stage::Creating(_) => (
+                self.ordered
+                    .store
+                    .session(CallContext::NORMAL, whole, waiting)
+                    .await?,
+                false,
+            ),
             _ => return Err(orphaned()),
         };
         Ok(New {
@@ -311,7 +317,9 @@ impl<S: QueueStore> Task<S> {
             }
         };
         let store = &self.ordered.store;
-        let session = store.session_for_acquire(ttl, waiting, abandoned).await;
+        let session = store
+            .session_for_acquire(CallContext::NORMAL, ttl, waiting, abandoned)
+            .await;
         if session.is_err() && matches!(self.stage, Stage::Absent) {
             self.caller.take_if(|it| it.is_closed());
         }
@@ -387,8 +395,8 @@ async fn enter<S: QueueStore>(
         task.stage = Stage::Creating(session.clone());
     }
     let (kept, entered) = join!(
-        ordered.store.keep(&sessions, sent),
-        ordered.store.enter(&new, on)
+        ordered.store.keep(CallContext::NORMAL, &sessions, sent),
+        ordered.store.enter(CallContext::NORMAL, &new, on)
     );
     match entered {
         Err(_) if sessions.iter().any(Session::is_over) => {
@@ -407,7 +415,11 @@ async fn enter<S: QueueStore>(
             // First, so that no later attempt uses a session whose revocation is in flight.
             tasks.iter_mut().for_each(Task::forget);
             for (at, session) in sessions.iter().enumerate() {
-                if let Err(failure) = ordered.store.retire(session.clone()).await {
+                if let Err(failure) = ordered
+                    .store
+                    .retire(CallContext::NORMAL, session.clone())
+                    .await
+                {
                     for (task, session) in tasks.iter_mut().zip(&sessions).skip(at) {
                         task.retire_later(session.clone());
                     }

@@ -16,7 +16,7 @@ use super::{
     waiters::LONG_QUEUE,
 };
 use crate::{
-    backend::{Failure, Sent, hedge::Context},
+    backend::{CallContext, Failure, Sent},
     task::spawn_on,
 };
 
@@ -67,10 +67,10 @@ impl<S: QueueStore> Task<S> {
         waiter.in_doubt = true;
         let sessions = [waiter.session.clone(), long.clone()];
         // A slow reply still serves the next attempt.
-        let context = Context::lasting(value.ttl.get());
+        let cx = &CallContext::NORMAL.urgent(value.ttl.get());
         let (kept, moved) = join!(
-            context.scope(store.keep(&sessions, sent)),
-            context.scope(store.move_if_first(&self.name, &waiter.entry, &value, &long))
+            store.keep(cx, &sessions, sent),
+            store.move_if_first(cx, &self.name, &waiter.entry, &value, &long)
         );
         let (queue, may_still_land) = match moved {
             Ok(answer) => answer,
@@ -93,7 +93,7 @@ impl<S: QueueStore> Task<S> {
         };
         // A lease that is not retired, here or above, expires by itself.
         if !waiter.in_doubt {
-            let _ = store.retire(unused).await;
+            let _ = store.retire(CallContext::NORMAL, unused).await;
         }
         self.publish();
         if !kept.map_err(Failure::maybe_sent)?[usize::from(moved.is_some())] {
@@ -113,13 +113,17 @@ impl<S: QueueStore> Task<S> {
         let keepalive = async move {
             let spare = ordered
                 .store
-                .session_for_acquire(ttl, None, pending())
+                .session_for_acquire(CallContext::NORMAL, ttl, None, pending())
                 .await?;
             let may_age = ttl.get().saturating_sub(MIN_REMAINING * 2);
             ordered
-                .keeps(&spare, ordered.clock.now().before(may_age))
+                .keeps(
+                    CallContext::NORMAL,
+                    &spare,
+                    ordered.clock.now().before(may_age),
+                )
                 .await?;
-            ordered.store.retire(spare).await
+            ordered.store.retire(CallContext::NORMAL, spare).await
         };
         let stop = self.ordered.stop.clone();
         spawn_on(

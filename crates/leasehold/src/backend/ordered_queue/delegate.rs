@@ -1,4 +1,4 @@
-//! The methods of `Backend` that are the same for every store with ordered queues.
+//! The operations of `Backend` that are the same for every store with ordered queues.
 //!
 //! A macro, because the stores are public types, while `OrderedQueue` and `QueueStore` are no part of the API.
 
@@ -8,70 +8,100 @@
 #[macro_export]
 macro_rules! __delegate_to_queue {
     () => {
-        fn attach(&self, client: &backend::ClientId) -> backend::Events {
-            self.ordered.attach(client)
+        fn acquire<'a>(
+            &'a self,
+            _: &'a backend::CallContext,
+            request: &'a backend::Request,
+        ) -> backend::BoxFuture<'a, Result<backend::Attempt, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::acquire(&self.ordered, request))
         }
 
-        async fn acquire(&self, request: &backend::Request) -> Result<backend::Attempt, Failure> {
-            (self.ordered).check_names(self.activities(), std::slice::from_ref(request));
-            ordered_queue::acquire(&self.ordered, request).await
+        fn acquire_all<'a>(
+            &'a self,
+            _: &'a backend::CallContext,
+            requests: &'a [backend::Request],
+        ) -> backend::BoxFuture<'a, Result<backend::MultiAttempt, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::acquire_all(&self.ordered, requests))
         }
 
-        async fn acquire_all(
-            &self,
-            requests: &[backend::Request],
-        ) -> Result<backend::MultiAttempt, Failure> {
-            self.ordered.check_names(self.activities(), requests);
-            ordered_queue::acquire_all(&self.ordered, requests).await
+        fn renew<'a: 'b, 'b>(
+            &'a self,
+            cx: &'b backend::CallContext,
+            all: &'b [backend::Renewal],
+        ) -> backend::BoxFuture<'b, backend::Replies<'a>> {
+            self.ordered.track(move || async move {
+                ordered_queue::renew(cx, &self.ordered, all).await.into()
+            })
         }
 
-        async fn renew(&self, all: &[backend::Renewal]) -> backend::Replies<'_> {
-            ordered_queue::renew(&self.ordered, all).await.into()
-        }
-
-        async fn release(
-            &self,
-            name: &backend::Name,
-            owner: &backend::Owner,
+        fn release<'a>(
+            &'a self,
+            _: &'a backend::CallContext,
+            name: &'a backend::Name,
+            owner: &'a backend::Owner,
             min_hold: Option<std::time::Duration>,
-        ) -> Result<backend::Released, Failure> {
-            ordered_queue::release(&self.ordered, name, owner, min_hold).await
+        ) -> backend::BoxFuture<'a, Result<backend::Released, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::release(&self.ordered, name, owner, min_hold))
         }
 
-        async fn detach(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
-            ordered_queue::detach(&self.ordered, renewal).await
+        fn detach<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            renewal: &'a backend::Renewal,
+        ) -> backend::BoxFuture<'a, Result<backend::Renewed, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::detach(cx, &self.ordered, renewal))
         }
 
-        async fn downgrade(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
-            ordered_queue::downgrade(&self.ordered, renewal).await
+        fn downgrade<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            renewal: &'a backend::Renewal,
+        ) -> backend::BoxFuture<'a, Result<backend::Renewed, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::downgrade(cx, &self.ordered, renewal))
         }
 
-        async fn annotate(
-            &self,
-            renewal: &backend::Renewal,
-            note: Option<&str>,
-        ) -> Result<backend::Renewed, Failure> {
-            ordered_queue::annotate(&self.ordered, renewal, note).await
+        fn annotate<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            renewal: &'a backend::Renewal,
+            note: Option<&'a str>,
+        ) -> backend::BoxFuture<'a, Result<backend::Renewed, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::annotate(cx, &self.ordered, renewal, note))
         }
 
-        async fn inspect(&self, name: &backend::Name) -> Result<backend::Status, Failure> {
-            ordered_queue::inspect(&self.ordered, name).await
+        fn inspect<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            name: &'a backend::Name,
+        ) -> backend::BoxFuture<'a, Result<backend::Status, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::inspect(cx, &self.ordered, name))
         }
 
-        async fn scan(
-            &self,
-            prefix: &str,
-            cursor: Option<&backend::Cursor>,
-        ) -> Result<backend::ScanStep, Failure> {
-            ordered_queue::scan(&self.ordered, prefix, cursor).await
+        fn scan<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            prefix: &'a str,
+            cursor: Option<&'a backend::Cursor>,
+        ) -> backend::BoxFuture<'a, Result<backend::ScanStep, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::scan(cx, &self.ordered, prefix, cursor))
         }
 
-        async fn force_release(
-            &self,
-            name: &backend::Name,
-            observed: &str,
-        ) -> Result<bool, Failure> {
-            ordered_queue::force_release(&self.ordered, name, observed).await
+        fn force_release<'a>(
+            &'a self,
+            cx: &'a backend::CallContext,
+            name: &'a backend::Name,
+            observed: &'a str,
+        ) -> backend::BoxFuture<'a, Result<bool, Failure>> {
+            self.ordered
+                .track(move || ordered_queue::force_release(cx, &self.ordered, name, observed))
         }
     };
 }

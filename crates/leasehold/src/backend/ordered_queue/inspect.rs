@@ -5,25 +5,30 @@ use std::time::Duration;
 use leasehold_core::{Name, Status};
 
 use super::{Entry, OrderedQueue, Queue, QueueStore};
-use crate::backend::{Cursor, Failure, ScanStep, Sent};
+use crate::backend::{CallContext, Cursor, Failure, ScanStep, Sent};
 
 /// Who holds `name` and who waits for it.
 pub async fn inspect<S: QueueStore>(
+    cx: &CallContext,
     ordered: &OrderedQueue<S>,
     name: &Name,
 ) -> Result<Status, Failure> {
-    let queues = ordered.store.read(std::slice::from_ref(name), true).await?;
+    let queues = ordered
+        .store
+        .read(cx, std::slice::from_ref(name), true)
+        .await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     Ok(status(ordered, &queue))
 }
 
 /// One step of a scan of the names that begin with `prefix`.
 pub async fn scan<S: QueueStore>(
+    cx: &CallContext,
     ordered: &OrderedQueue<S>,
     prefix: &str,
     cursor: Option<&Cursor>,
 ) -> Result<ScanStep, Failure> {
-    let (queues, next) = ordered.store.scan(prefix, cursor).await?;
+    let (queues, next) = ordered.store.scan(cx, prefix, cursor).await?;
     let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
     let entries = taken.map(|queue| status(ordered, queue)).collect();
     Ok(ScanStep::new(entries, next))
@@ -31,24 +36,30 @@ pub async fn scan<S: QueueStore>(
 
 /// Ends the lease of a holder that is called `observed`.
 pub async fn force_release<S: QueueStore>(
+    cx: &CallContext,
     ordered: &OrderedQueue<S>,
     name: &Name,
     observed: &str,
 ) -> Result<bool, Failure> {
-    let queues = ordered.store.read(std::slice::from_ref(name), true).await?;
+    let queues = ordered
+        .store
+        .read(cx, std::slice::from_ref(name), true)
+        .await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     let holders = &queue.entries[..queue.holders()];
     let Some(victim) = holders.iter().find(|entry| entry.is_called(observed)) else {
         return Ok(false);
     };
     // A removal spares a later entry with the same key, so this is what was observed.
-    match ordered.store.remove(victim, false, false).await {
+    match ordered.store.remove(cx, victim, false, false).await {
         Ok(removed) => Ok(removed.was_there),
         // Its reply may have been lost. It does not matter who has removed the entry.
-        Err(failure) if failure.sent() == Sent::Maybe => match ordered.reread(name, victim).await {
-            Ok(None) => Ok(true),
-            _ => Err(failure),
-        },
+        Err(failure) if failure.sent() == Sent::Maybe => {
+            match ordered.reread(cx, name, victim).await {
+                Ok(None) => Ok(true),
+                _ => Err(failure),
+            }
+        }
         Err(failure) => Err(failure),
     }
 }

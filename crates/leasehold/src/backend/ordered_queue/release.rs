@@ -9,7 +9,7 @@ use super::{
     task::{Cause, Message, Removal, Stage, Task},
 };
 use crate::{
-    backend::{Failure, hedge},
+    backend::{CallContext, Failure, hedge},
     error::ErrorKind,
 };
 
@@ -34,7 +34,12 @@ impl<S: QueueStore> Task<S> {
         let cause = match &self.stage {
             Stage::Absent => return self.release_unknown(min_hold).await,
             Stage::Kept(entry, _) => {
-                if self.ordered.reread(&self.name, entry).await?.is_none() {
+                if self
+                    .ordered
+                    .reread(CallContext::NORMAL, &self.name, entry)
+                    .await?
+                    .is_none()
+                {
                     self.forget();
                 }
                 return Ok(Released::NotOurs);
@@ -134,7 +139,10 @@ impl<S: QueueStore> Task<S> {
                 _ => Released::NotOurs,
             },
         };
-        self.ordered.store.retire(removal.session.clone()).await?;
+        self.ordered
+            .store
+            .retire(CallContext::NORMAL, removal.session.clone())
+            .await?;
         Ok(released)
     }
 
@@ -144,7 +152,11 @@ impl<S: QueueStore> Task<S> {
             if self.delete(&entry, true).await? {
                 return Ok(());
             }
-            match self.ordered.reread(&self.name, &entry).await? {
+            match self
+                .ordered
+                .reread(CallContext::NORMAL, &self.name, &entry)
+                .await?
+            {
                 Some(current) if current.session == session => entry = current,
                 _ => return Ok(()),
             }
@@ -154,7 +166,7 @@ impl<S: QueueStore> Task<S> {
 
     /// Releases the owner's entries by a read: a detached lease, or one of an unanswered attempt.
     async fn release_unknown(&mut self, min_hold: Option<Duration>) -> Result<Released, Failure> {
-        let queue = self.ordered.queue(&self.name).await?;
+        let queue = self.ordered.queue(CallContext::NORMAL, &self.name).await?;
         let mut released = Released::NotOurs;
         for (at, entry) in queue.entries.iter().enumerate() {
             if !entry.is_of(&self.owner) || is_kept(entry) {
@@ -180,7 +192,7 @@ impl<S: QueueStore> Task<S> {
         let removed = self
             .ordered
             .store
-            .remove(entry, if_unchanged, wants_head)
+            .remove(CallContext::NORMAL, entry, if_unchanged, wants_head)
             .await?;
         removed.then.and_then(|head| self.pass_on(head));
         Ok(removed.was_there)
@@ -209,7 +221,9 @@ impl<S: QueueStore> Task<S> {
         {
             return Ok(session.clone());
         }
-        let session = self.new_session(Ttl::MIN.covering(Some(left))).await?;
+        let session = self
+            .new_session(CallContext::NORMAL, Ttl::MIN.covering(Some(left)))
+            .await?;
         if let Stage::Held(holder) = &mut self.stage {
             holder.keeping = Some(session.clone());
         }
@@ -233,13 +247,13 @@ impl<S: QueueStore> Task<S> {
             if let Some(entry) = self
                 .ordered
                 .store
-                .write(&entry, &value, Some(&session), None)
+                .write(CallContext::NORMAL, &entry, &value, Some(&session), None)
                 .await?
             {
                 let old = self.stage.session().cloned();
                 self.set(Stage::Kept(entry, session), until);
                 if let Some(old) = old {
-                    let _ = self.ordered.store.retire(old).await;
+                    let _ = self.ordered.store.retire(CallContext::NORMAL, old).await;
                 }
                 return Ok(Released::Kept);
             }
@@ -247,7 +261,7 @@ impl<S: QueueStore> Task<S> {
             let is_ours = |it: &Entry| !is_kept(it) || was_in_doubt || it.session == session.id();
             let Some(current) = self
                 .ordered
-                .reread(&self.name, &entry)
+                .reread(CallContext::NORMAL, &self.name, &entry)
                 .await?
                 .filter(is_ours)
             else {

@@ -10,13 +10,14 @@ use super::{
     task::Message,
     update::{Edit, Update},
 };
-use crate::backend::{Failure, hedge::Context};
+use crate::backend::{CallContext, Failure};
 
 /// How many renewals of a batch may read and write their entries at a time.
 const AT_ONCE: usize = 32;
 
 /// Renews leases, with one keepalive for their sessions and one check of their versions.
 pub async fn renew<S: QueueStore>(
+    cx: &CallContext,
     ordered: &Arc<OrderedQueue<S>>,
     renewals: &[Renewal],
 ) -> Vec<Result<Renewed, Failure>> {
@@ -24,7 +25,7 @@ pub async fn renew<S: QueueStore>(
     let (mut batch, mut entries, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
     let mut calls = Vec::new();
     for (at, renewal) in renewals.iter().enumerate() {
-        let mut update = prepare(ordered, renewal, Edit::None, sent);
+        let mut update = prepare(cx, ordered, renewal, Edit::None, sent);
         update.permits = Some(Arc::clone(&permits));
         let handle = ordered.registry.find(&renewal.name, &renewal.owner);
         match handle.and_then(|it| Some((it.shared().renewable.clone()?, Arc::clone(&it)))) {
@@ -38,10 +39,10 @@ pub async fn renew<S: QueueStore>(
             _ => calls.push((at, send(ordered, update))),
         }
     }
-    let context = Context::renewing(renewals.iter().map(|it| it.ttl.get()));
+    let renewing = &cx.renewing(renewals.iter().map(|it| it.ttl.get()));
     let (kept, same) = join!(
-        context.scope(ordered.store.renew(&sessions, sent)),
-        context.scope(ordered.store.check(&entries))
+        ordered.store.renew(renewing, &sessions, sent),
+        ordered.store.check(renewing, &entries)
     );
     let outcome = kept.and_then(|kept| Ok((kept, same?)));
     let mut answers = Vec::with_capacity(renewals.len());
@@ -78,31 +79,34 @@ pub async fn renew<S: QueueStore>(
 
 /// Binds a lease to nothing but its TTL.
 pub async fn detach<S: QueueStore>(
+    cx: &CallContext,
     ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
     super::outliving::<S>("detached leases")?;
     send(
         ordered,
-        prepare(ordered, renewal, Edit::Detach, ordered.clock.now()),
+        prepare(cx, ordered, renewal, Edit::Detach, ordered.clock.now()),
     )
     .await
 }
 
 /// Turns a writer into a reader, in the same place of the queue.
 pub async fn downgrade<S: QueueStore>(
+    cx: &CallContext,
     ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
     send(
         ordered,
-        prepare(ordered, renewal, Edit::Downgrade, ordered.clock.now()),
+        prepare(cx, ordered, renewal, Edit::Downgrade, ordered.clock.now()),
     )
     .await
 }
 
 /// Publishes a note about a holder, or takes it back.
 pub async fn annotate<S: QueueStore>(
+    cx: &CallContext,
     ordered: &Arc<OrderedQueue<S>>,
     renewal: &Renewal,
     note: Option<&str>,
@@ -110,12 +114,13 @@ pub async fn annotate<S: QueueStore>(
     let edit = Edit::Note(note.map(str::to_owned));
     send(
         ordered,
-        prepare(ordered, renewal, edit, ordered.clock.now()),
+        prepare(cx, ordered, renewal, edit, ordered.clock.now()),
     )
     .await
 }
 
 fn prepare<S: QueueStore>(
+    cx: &CallContext,
     ordered: &OrderedQueue<S>,
     renewal: &Renewal,
     edit: Edit,
@@ -126,7 +131,7 @@ fn prepare<S: QueueStore>(
         renewal: renewal.clone(),
         edit,
         sent,
-        is_repeat: Context::current().is_repeat,
+        is_repeat: cx.is_repeat(),
         gone: handle.map(|it| it.shared().gone.clone()),
         permits: None,
     }

@@ -15,7 +15,7 @@ use super::{
     task::{Holder, Stage, Task, Waiter},
     watch::RETRY,
 };
-use crate::backend::{Event, Failure};
+use crate::backend::{CallContext, Event, Failure};
 
 /// How long a caller in a burst waits for another's read, which tells it who holds the lock.
 const FIRST_READ: Duration = Duration::from_millis(500);
@@ -63,9 +63,13 @@ impl<S: QueueStore> Task<S> {
             value.phase = Some(phase.token);
             value.since = value.since.or(Some(ordered.clock.wall_micros()));
             let source = phase.source.map(|at| &queue.entries[at]);
-            let written = ordered
-                .store
-                .write(&waiter.entry, &value, Some(&waiter.session), source);
+            let written = ordered.store.write(
+                CallContext::NORMAL,
+                &waiter.entry,
+                &value,
+                Some(&waiter.session),
+                source,
+            );
             if let Some(entry) = written.await? {
                 waiter.entry = entry;
                 return Ok(Position::Holds(phase.token));
@@ -73,8 +77,12 @@ impl<S: QueueStore> Task<S> {
             // The source of the token has left or changed. The second time, it may rather be that an
             // unanswered write has changed this entry.
             queue = match round {
-                1 => ordered.queue_of(&self.name, &self.owner).await?,
-                _ => ordered.queue(&self.name).await?,
+                1 => {
+                    ordered
+                        .queue_of(CallContext::NORMAL, &self.name, &self.owner)
+                        .await?
+                }
+                _ => ordered.queue(CallContext::NORMAL, &self.name).await?,
             };
         }
         Err(super::changes_too_fast())
@@ -92,10 +100,18 @@ impl<S: QueueStore> Task<S> {
         let queue = async {
             match seen.filter(|queue| queue.place(&waiter.entry).is_some()) {
                 Some(queue) => Ok(queue),
-                None => ordered.store.find(&self.name, &waiter.entry).await,
+                None => {
+                    ordered
+                        .store
+                        .find(CallContext::NORMAL, &self.name, &waiter.entry)
+                        .await
+                }
             }
         };
-        let (kept, queue) = join!(ordered.keeps(&waiter.session, sent), queue);
+        let (kept, queue) = join!(
+            ordered.keeps(CallContext::NORMAL, &waiter.session, sent),
+            queue
+        );
         if !kept? {
             return Ok(Position::Gone);
         }

@@ -17,7 +17,7 @@ use super::{
     Entry, EntryValue, Queue, QueueStore, ROUNDS, Session as _,
     task::{Cause, Stage, Task},
 };
-use crate::backend::{Failure, hedge::Context};
+use crate::backend::{CallContext, Failure};
 
 /// A request to renew.
 pub(super) struct Update {
@@ -46,17 +46,19 @@ impl<S: QueueStore> Task<S> {
         let is_late = update.gone.as_ref().is_some_and(|it| it.is_cancelled());
         let is_released = matches!(&self.stage, Stage::Removing(it) if it.cause != Cause::Expired);
         if is_released || (is_late && update.edit != Edit::Detach) {
-            return Ok(lost(&self.ordered.queue(&self.name).await?));
+            return Ok(lost(
+                &self.ordered.queue(CallContext::NORMAL, &self.name).await?,
+            ));
         }
-        let renewed = self.renew(&update.renewal, &update.edit, update.sent);
-        Context::renewing([update.renewal.ttl.get()].into_iter())
-            .scope(renewed)
+        let cx = &CallContext::NORMAL.renewing([update.renewal.ttl.get()].into_iter());
+        self.renew(cx, &update.renewal, &update.edit, update.sent)
             .await
     }
 
     /// Renews from `sent` on. After a version mismatch it rereads the entry and attaches it again.
     pub(super) async fn renew(
         &mut self,
+        cx: &CallContext,
         renewal: &Renewal,
         edit: &Edit,
         sent: Instant,
@@ -71,7 +73,7 @@ impl<S: QueueStore> Task<S> {
             let entry = match cached.take().filter(|_| is_ours) {
                 Some(entry) => entry,
                 None => {
-                    let queue = self.ordered.queue_of(&self.name, &self.owner).await?;
+                    let queue = self.ordered.queue_of(cx, &self.name, &self.owner).await?;
                     match find(&queue, renewal).filter(|_| is_ours) {
                         Some(entry) => entry.clone(),
                         None => return Ok(self.lose(&queue)),
@@ -82,7 +84,7 @@ impl<S: QueueStore> Task<S> {
             if *edit == Edit::Detach && entry.value().is_some_and(|it| it.mode != renewal.mode) {
                 return Ok(Renewed::NotOurs);
             }
-            if let Some(ttl) = self.try_renew(entry, renewal, edit, sent).await? {
+            if let Some(ttl) = self.try_renew(cx, entry, renewal, edit, sent).await? {
                 return Ok(Renewed::Renewed(ttl));
             }
         }
@@ -93,6 +95,7 @@ impl<S: QueueStore> Task<S> {
     /// refuses writes, and still accepts keepalives.
     async fn renew_in_doubt(
         &mut self,
+        cx: &CallContext,
         renewal: &Renewal,
         sent: Instant,
     ) -> Result<Option<Ttl>, Failure> {
@@ -111,11 +114,11 @@ impl<S: QueueStore> Task<S> {
             Some(until) => until - sent >= ttl.get(),
             // A move to a session that has ended is refused from now on, so the check settles it.
             None if sessions.iter().all(|it| it.serves(ttl)) => {
-                store.keep(sessions, sent).await?[0]
+                store.keep(cx, sessions, sent).await?[0]
             }
             None => false,
         };
-        let is_renewed = lasts && store.check(slice::from_ref(&holder.entry)).await? == [true];
+        let is_renewed = lasts && store.check(cx, slice::from_ref(&holder.entry)).await? == [true];
         Ok(is_renewed
             .then_some(ttl)
             .inspect(|ttl| self.prolong(ttl.get())))
@@ -133,6 +136,7 @@ impl<S: QueueStore> Task<S> {
     /// Returns the effective TTL, or `None` if `entry` is out of date or a session has ended.
     async fn try_renew(
         &mut self,
+        cx: &CallContext,
         entry: Entry,
         renewal: &Renewal,
         edit: &Edit,
@@ -162,27 +166,29 @@ impl<S: QueueStore> Task<S> {
         let stays = |it: &S::Session| *edit != Edit::Detach && !it.is_over() && fits(it);
         let is_foreign = own.is_none();
         let written = if let Some(session) = own.filter(stays) {
-            if !is_covered && !ordered.keeps(&session, sent).await? {
+            if !is_covered && !ordered.keeps(cx, &session, sent).await? {
                 return Ok(None);
             }
             if is_current && value == *stored {
-                let is_same = ordered.store.check(slice::from_ref(&entry)).await? == [true];
+                let is_same = ordered.store.check(cx, slice::from_ref(&entry)).await? == [true];
                 let renewed = is_same.then(|| session.in_effect(asked));
                 return Ok(renewed.inspect(|ttl| self.prolong(ttl.get())));
             }
             self.begin_update(&entry, None);
             value.ttl = ttl;
-            let write = ordered.store.write(&entry, &value, Some(&session), None);
+            let write = ordered
+                .store
+                .write(cx, &entry, &value, Some(&session), None);
             match write.await {
                 Err(failure) if *edit == Edit::None => {
-                    let renewed = self.renew_in_doubt(renewal, sent).await?;
+                    let renewed = self.renew_in_doubt(cx, renewal, sent).await?;
                     return renewed.map(Some).ok_or(failure);
                 }
                 written => written?.map(|entry| (entry, session)),
             }
         } else {
             value.ttl = ttl;
-            self.move_entry(&entry, &value, is_foreign).await?
+            self.move_entry(cx, &entry, &value, is_foreign).await?
         };
         let Some((entry, session)) = written else {
             return Ok(None);
@@ -203,7 +209,7 @@ impl<S: QueueStore> Task<S> {
         self.prolong(effective.covering(is_foreign.then_some(promised)).get());
         if let Some(old) = old {
             // If this fails, the old session expires.
-            let _ = ordered.store.retire(old).await;
+            let _ = ordered.store.retire(cx, old).await;
         }
         Ok(Some(effective))
     }
@@ -211,6 +217,7 @@ impl<S: QueueStore> Task<S> {
     /// Writes `value` on a new session; `None` if `entry` is out of date or cannot move.
     async fn move_entry(
         &mut self,
+        cx: &CallContext,
         entry: &Entry,
         value: &EntryValue,
         is_foreign: bool,
@@ -225,7 +232,7 @@ impl<S: QueueStore> Task<S> {
         // A new version also ends an earlier move, so that failed ones do not pile up.
         if is_foreign || has_pending_move {
             self.begin_update(&entry, None);
-            let Some(fenced) = ordered.store.write(&entry, stored, None, None).await? else {
+            let Some(fenced) = ordered.store.write(cx, &entry, stored, None, None).await? else {
                 return Ok(None);
             };
             entry = fenced;
@@ -234,12 +241,12 @@ impl<S: QueueStore> Task<S> {
             }
         }
         // Batched renewals go on meanwhile, so the session is kept alive again after the last.
-        let session = self.new_session(value.ttl).await?;
+        let session = self.new_session(cx, value.ttl).await?;
         self.begin_update(&entry, Some(&session));
-        if !ordered.keeps(&session, ordered.clock.now()).await? {
+        if !ordered.keeps(cx, &session, ordered.clock.now()).await? {
             return Ok(None);
         }
-        let write = ordered.store.write(&entry, value, Some(&session), None);
+        let write = ordered.store.write(cx, &entry, value, Some(&session), None);
         Ok(write.await?.map(|entry| (entry, session)))
     }
 
@@ -284,11 +291,15 @@ impl<S: QueueStore> Task<S> {
     }
 
     /// A session that lasts for `ttl` from now on.
-    pub(super) async fn new_session(&self, ttl: Ttl) -> Result<S::Session, Failure> {
+    pub(super) async fn new_session(
+        &self,
+        cx: &CallContext,
+        ttl: Ttl,
+    ) -> Result<S::Session, Failure> {
         let now = self.ordered.clock.now();
         for _ in 0..ROUNDS {
-            let session = self.ordered.store.session(ttl, None).await?;
-            if self.ordered.keeps(&session, now).await? {
+            let session = self.ordered.store.session(cx, ttl, None).await?;
+            if self.ordered.keeps(cx, &session, now).await? {
                 return Ok(session);
             }
         }

@@ -9,7 +9,7 @@ use super::{
     registry::Handle,
     task::{Message, Task},
 };
-use crate::task::spawn_on;
+use crate::{backend::CallContext, task::spawn_on};
 
 /// How soon a failed read is repeated.
 pub(super) const RETRY: Duration = Duration::from_millis(200);
@@ -73,9 +73,13 @@ impl<S: QueueStore> Task<S> {
             loop {
                 ordered.clock.sleep_until(resume).await;
                 ordered.store.watch(&name, &Blocker::one(&entry)).await;
-                let current = match ordered.store.check(slice::from_ref(&entry)).await {
+                let current = match ordered
+                    .store
+                    .check(CallContext::NORMAL, slice::from_ref(&entry))
+                    .await
+                {
                     Ok(same) if same == [true] => continue,
-                    Ok(_) => ordered.reread(&name, &entry).await,
+                    Ok(_) => ordered.reread(CallContext::NORMAL, &name, &entry).await,
                     Err(failure) => Err(failure),
                 };
                 match current {

@@ -21,8 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Cause, ClientId, Failure,
-        common::activity::Demand,
+        Cause, ClientId, Demand, Failure,
         hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
@@ -250,7 +249,7 @@ impl Session {
     }
 
     async fn ping(&mut self, connection: &mut Connection) -> Result<(), Lost> {
-        if self.config.activity.stake() == Demand::Holding {
+        if self.config.activity.clients().stake() == Demand::Holding {
             self.supervise(Query::Ping, connection).await?;
         }
         self.next_ping = self.config.clock.now().after(PING);

@@ -26,12 +26,11 @@ use super::{
     writes,
 };
 use crate::backend::{
-    ClientId, Cursor, Failure, Finding, Sent,
+    CallContext, ClientId, Cursor, Failure, Finding, Sent,
     common::{skew, sql},
-    hedge::Context,
     register::{
-        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped,
-        SweepRange, Written,
+        Change, Claim, Claimed, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys,
+        Swap, Swapped, SweepRange, Written,
     },
 };
 
@@ -70,19 +69,19 @@ impl Table {
     /// Executes what `operation` makes of the value that begins every row of the answer.
     async fn execute(
         &self,
+        cx: &CallContext,
         writes: bool,
         reread: Option<Operation>,
         operation: impl FnOnce(i64) -> Operation,
     ) -> Result<Vec<Row>, Error> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
-        let context = Context::current();
         let statement = Statement {
             tag,
             operation: operation(tag),
             reread,
             writes,
-            renews: context.lifetime.is_some(),
+            renews: cx.lifetime().is_some(),
             was_denied: false,
             reply,
         };
@@ -93,7 +92,7 @@ impl Table {
         };
         let sent = self.orders.send(Order::Execute(statement));
         sent.map_err(|_| failure::closed(Sent::No))?;
-        let limit = context.timeout(self.config.call_timeout);
+        let limit = cx.timeout(self.config.call_timeout);
         match self.config.clock.within(limit, answer).await {
             Some(Ok(answer)) => answer,
             Some(Err(_)) => Err(failure::closed(Sent::Maybe).into()),
@@ -104,11 +103,12 @@ impl Table {
     /// The same for what replaces no existing row, which is retried after conflicts.
     async fn fetch(
         &self,
+        cx: &CallContext,
         operation: impl Fn(i64) -> Operation + Send + Sync,
     ) -> Result<Vec<Row>, Failure> {
         let mut retries = 0;
         loop {
-            match self.execute(false, None, &operation).await {
+            match self.execute(cx, false, None, &operation).await {
                 Err(error) if error.remedy == Remedy::Retry && retries < RETRIES => retries += 1,
                 rows => return Ok(rows?),
             }
@@ -116,12 +116,17 @@ impl Table {
     }
 
     /// Reads the row of `key`; with `create`, after inserting an empty one if there is none.
-    async fn select(&self, key: &str, create: bool) -> Result<Option<Found<i64>>, Failure> {
+    async fn select(
+        &self,
+        cx: &CallContext,
+        key: &str,
+        create: bool,
+    ) -> Result<Option<Found<i64>>, Failure> {
         let read = |_| Operation::Read {
             key: key.into(),
             create,
         };
-        self.found(&self.fetch(read).await?)
+        self.found(&self.fetch(cx, read).await?)
     }
 
     fn found(&self, rows: &[Row]) -> Result<Option<Found<i64>>, Failure> {
@@ -142,6 +147,7 @@ impl Table {
     /// Makes all `changes` or none. With `reread`, a write that loses returns that key's row.
     async fn replace(
         &self,
+        cx: &CallContext,
         changes: &[Change<'_, i64>],
         hinted: Option<&str>,
         reread: Option<&str>,
@@ -153,7 +159,7 @@ impl Table {
         };
         let schema = &self.config.schema;
         let reread = reread.map(|key| Operation::Reread { key: key.into() });
-        let rows = self.execute(true, reread, |tag| match pairs[..] {
+        let rows = self.execute(cx, true, reread, |tag| match pairs[..] {
             [(change, seen)] if change.notifications.is_empty() && hinted.is_none() => {
                 Operation::Swap {
                     key: change.key.into(),
@@ -177,7 +183,7 @@ impl Table {
         if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
             let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
             // They are hints: without them, waiters find out by polling.
-            let _ = self.execute(false, None, notify).await;
+            let _ = self.execute(cx, false, None, notify).await;
         }
         let version = |change: &Change<'_, i64>| {
             let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
@@ -190,29 +196,32 @@ impl Table {
 impl Register for Table {
     type Version = i64;
 
-    fn name(&self) -> &'static str {
-        "postgres"
+    fn properties(&self) -> Properties {
+        Properties {
+            can_claim: true,
+            writes_several: true,
+            can_forget_holds: true,
+            notifies: true,
+            has_cheap_reads: true,
+            ..Properties::new("postgres")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        self.select(key, false).await
+    async fn read(&self, cx: &CallContext, key: &str) -> Result<Option<Found<i64>>, Failure> {
+        self.select(cx, key, false).await
     }
 
-    async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        self.select(key, true).await
+    async fn open(&self, cx: &CallContext, key: &str) -> Result<Option<Found<i64>>, Failure> {
+        self.select(cx, key, true).await
     }
 
-    fn can_claim(&self) -> bool {
-        true
-    }
-
-    async fn claim(&self, claim: Claim<'_>) -> Result<Claimed<i64>, Failure> {
+    async fn claim(&self, cx: &CallContext, claim: Claim<'_>) -> Result<Claimed<i64>, Failure> {
         let operation = |_| Operation::Claim {
             key: claim.key.into(),
             text: claim.text.into(),
             deadline: claim.deadline,
         };
-        let rows = self.fetch(operation).await?;
+        let rows = self.fetch(cx, operation).await?;
         let Some(grant) = batch::grant(&rows) else {
             return self.found(&rows).map(Claimed::Found);
         };
@@ -222,13 +231,18 @@ impl Register for Table {
         })
     }
 
-    async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
-        Ok(self.replace(changes, None, None).await?.0)
+    async fn write(
+        &self,
+        cx: &CallContext,
+        changes: &[Change<'_, i64>],
+    ) -> Result<Written<i64>, Failure> {
+        Ok(self.replace(cx, changes, None, None).await?.0)
     }
 
-    async fn swap(&self, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
+    async fn swap(&self, cx: &CallContext, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
         let key = swap.change.key;
-        self.replace(&[swap.change], swap.hinted, Some(key)).await
+        self.replace(cx, &[swap.change], swap.hinted, Some(key))
+            .await
     }
 
     fn take_hint(&self, key: &str) -> Option<Found<i64>> {
@@ -244,12 +258,9 @@ impl Register for Table {
         self.bounds.epoch.grace_period()
     }
 
-    fn writes_several(&self) -> bool {
-        true
-    }
-
     async fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
@@ -258,7 +269,7 @@ impl Register for Table {
             literal(Cursor::text(cursor)?.unwrap_or("")),
         );
         let schema = &self.config.schema;
-        let rows = self.fetch(|tag| {
+        let rows = self.fetch(cx, |tag| {
             Operation::Sql(format!(
                 "SELECT {tag}::int8, name FROM {schema}.locks \
                  WHERE name <> '{EPOCH}' AND name > {after} AND name >= {prefix} \
@@ -270,12 +281,9 @@ impl Register for Table {
         Ok((keys, next))
     }
 
-    fn can_forget_holds(&self) -> bool {
-        true
-    }
-
     async fn stale_keys(
         &self,
+        cx: &CallContext,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
         // Only a filter, which spares the client reading every long minimum hold.
@@ -294,7 +302,7 @@ impl Register for Table {
                  WHERE is_over OR at = {SWEEP_STEP}"
             ))
         };
-        let rows = self.fetch(step).await?;
+        let rows = self.fetch(cx, step).await?;
         let names = |column| {
             let selected = rows.iter().filter(move |row| row.is(column));
             selected.map(|row| row.text(1).to_owned())
@@ -302,22 +310,24 @@ impl Register for Table {
         Ok((names(2).collect(), names(3).next()))
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
+    async fn diagnose(&self, cx: &CallContext) -> Result<Vec<Finding>, Failure> {
         let schema = &self.config.schema;
-        let server = self.fetch(|tag| Operation::Sql(health::server_query(tag)));
+        let server = self.fetch(cx, |tag| Operation::Sql(health::server_query(tag)));
         let mut findings = health::server(last(&server.await?)?);
-        let standbys = self.fetch(|tag| Operation::Sql(health::replication_query(tag)));
+        let standbys = self.fetch(cx, |tag| Operation::Sql(health::replication_query(tag)));
         findings.extend(health::replication(standbys.await)?);
-        let definition = self.fetch(|tag| Operation::Sql(schema::definition(schema, tag)));
+        let definition = self.fetch(cx, |tag| Operation::Sql(schema::definition(schema, tag)));
         for row in definition.await? {
             findings.extend(schema::examine(schema, &row)?);
         }
-        let neighbours = self.fetch(|tag| Operation::Sql(schema::neighbours(schema, tag)));
+        let neighbours = self.fetch(cx, |tag| Operation::Sql(schema::neighbours(schema, tag)));
         findings.extend(schema::examine_neighbours(
             schema,
             last(&neighbours.await?)?,
         ));
-        let now = self.fetch(|tag| Operation::Sql(format!("SELECT {tag}::int8, {NOW}")));
+        let now = self.fetch(cx, |tag| {
+            Operation::Sql(format!("SELECT {tag}::int8, {NOW}"))
+        });
         let now = async { last(&now.await?)?.number(1) };
         findings.push(skew::examine(&self.config.clock, now).await?);
         if self.bounds.lacks_timeline.load(Ordering::Relaxed) {
@@ -326,14 +336,6 @@ impl Register for Table {
         findings.extend(self.config.server(0).security.findings);
         findings.extend(hosts::diagnose(&self.config).await);
         Ok(findings)
-    }
-
-    fn tells(&self) -> bool {
-        true
-    }
-
-    fn has_cheap_reads(&self) -> bool {
-        true
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

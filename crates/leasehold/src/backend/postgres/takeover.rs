@@ -16,11 +16,7 @@ use super::{
     failure::{self, Error, Remedy},
     session::Order,
 };
-use crate::backend::{
-    Failure, Sent,
-    common::{activity::Demand, stall},
-    hedge,
-};
+use crate::backend::{Demand, Failure, Sent, common::stall, hedge};
 
 /// The orders that a session has not begun.
 pub(super) struct Inbox {
@@ -93,7 +89,7 @@ pub(super) async fn replacement(
     let inbox = Mutex::new(inbox);
     let probe = || async {
         let mut inbox = inbox.lock().await;
-        let due = match config.activity.stake() {
+        let due = match config.activity.clients().stake() {
             Demand::Holding => sent,
             _ => sent.after(config.call_timeout / 2),
         };

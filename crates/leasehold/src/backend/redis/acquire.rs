@@ -7,6 +7,7 @@ use leasehold_core::{Attempt, FencingToken, Owner, Renewal, Request};
 use super::{
     Redis,
     batcher::BatchedOp,
+    connection::Fault,
     findings,
     keys::Keys,
     reply::{self, grant},
@@ -14,7 +15,7 @@ use super::{
     wire,
 };
 use crate::{
-    backend::{Failure, MultiAttempt, hedge},
+    backend::{CallContext, Failure, MultiAttempt, hedge},
     task::spawn,
 };
 
@@ -23,35 +24,40 @@ const MOST: usize = 256;
 
 impl Redis {
     /// The lock, a place in its queue, or who has it.
-    pub(super) async fn take(&self, request: &Request) -> Result<Attempt, Failure> {
+    pub(super) async fn take(&self, cx: &CallContext, request: &Request) -> Result<Attempt, Fault> {
         self.config.check_name(&request.name);
         self.batcher.settle(&request.owner).await;
-        let giver = self.giver(&request.name).await?;
+        let giver = self.giver(cx, &request.name).await?;
         self.listen(&request.owner);
-        let attempt = match self.take_free(request).await? {
+        let mut attempt = match self.take_free(cx, request).await? {
             Some(attempt) => attempt,
             None => {
                 let keys = self.keys(&request.name);
-                let connection = self.servers.connection(keys.lock()).await?;
+                let connection = self.servers.connection(cx, keys.lock()).await?;
                 let _permit = connection.contended_requests.acquire().await;
                 // On the heap: who waits for a turn needs no room for it.
-                Box::pin(self.take_any(request, &keys)).await?
+                Box::pin(self.take_any(cx, request, &keys)).await?
             }
         };
-        if matches!(attempt, Attempt::Granted(_)) {
+        if let Attempt::Granted(grant) = &mut attempt {
             self.spread(giver, &request.name).await?;
+            grant.lost_before = self.router.lost_before();
         }
         Ok(attempt)
     }
 
-    /// Asks with the few words that a free lock needs, where that may do.
-    async fn take_free(&self, request: &Request) -> Result<Option<Attempt>, Failure> {
+    /// Tries the short script that takes only a free, exclusive lock. `None` if the full one must run.
+    async fn take_free(
+        &self,
+        cx: &CallContext,
+        request: &Request,
+    ) -> Result<Option<Attempt>, Fault> {
         let Request { name, owner, .. } = request;
         if request.mode.is_shared() || self.contended.is(name) {
             return Ok(None);
         }
         let op = BatchedOp::Take(lifetime(request));
-        match self.batcher.run(op, name, owner).await {
+        match self.batcher.run(cx, op, name, owner).await {
             // Its slot is on the move: the whole call waits for that.
             Err(fault) if fault.is_elsewhere() => Ok(None),
             token => {
@@ -62,12 +68,20 @@ impl Redis {
     }
 
     /// Takes a lock, or a place in its queue, whoever has it and whoever waits.
-    async fn take_any(&self, request: &Request, keys: &Keys) -> Result<Attempt, Failure> {
+    async fn take_any(
+        &self,
+        cx: &CallContext,
+        request: &Request,
+        keys: &Keys,
+    ) -> Result<Attempt, Fault> {
         let channel = match request.wait {
-            Some(_) => self.channel(&request.owner, keys).await?,
+            Some(_) => self.channel(cx, &request.owner, keys).await?,
             None => String::new(),
         };
-        let reply = self.servers.run(&whole(request, keys, &channel)).await?;
+        let reply = self
+            .servers
+            .run(cx, &whole(request, keys, &channel))
+            .await?;
         let (attempt, now) = reply::attempt(&reply, request)?;
         if let Some(now) = now {
             self.compare_clocks(now);
@@ -78,7 +92,11 @@ impl Redis {
     }
 
     /// All of `requests` or none.
-    pub(super) async fn take_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
+    pub(super) async fn take_all(
+        &self,
+        cx: &CallContext,
+        requests: &[Request],
+    ) -> Result<MultiAttempt, Fault> {
         check(requests)?;
         for request in requests {
             self.config.check_name(&request.name);
@@ -89,29 +107,35 @@ impl Redis {
         };
         if self.servers.are_apart() && keys.iter().any(|it| it.slot() != first.slot()) {
             let message = "an atomic multi-lock needs all names in one cluster slot";
-            return Err(Failure::unsupported(message).with_hint(
-                "names with the same text in braces, as {x}/a and {x}/b, share a slot",
-            ));
+            return Err(Failure::unsupported(message)
+                .with_hint("names with the same text in braces, as {x}/a and {x}/b, share a slot")
+                .into());
         }
         let all: Vec<&str> = keys.iter().flat_map(Keys::for_acquire).collect();
         let call = Call::new(&ACQUIRE_ALL, &all);
         let call = requests.iter().fold(call, with_demand);
-        let giver = self.giver(&requests[0].name).await?;
+        let giver = self.giver(cx, &requests[0].name).await?;
         self.listen(&requests[0].owner);
-        let tokens = match reply::tokens(&self.servers.run(&call).await?, requests.len())? {
+        let tokens = match reply::tokens(&self.servers.run(cx, &call).await?, requests.len())? {
             Ok(tokens) => tokens.into_iter().zip(requests),
             Err(busy) => return Ok(MultiAttempt::Busy(busy)),
         };
         self.spread(giver, &requests[0].name).await?;
-        let grants = tokens.map(|(token, it)| grant(token, it));
+        let lost_before = self.router.lost_before();
+        let grants = tokens.map(|(token, it)| grant(token, it).with_lost_before(lost_before));
         Ok(MultiAttempt::Granted(grants.collect()))
     }
 
     /// Sees to it that the client of `owner` hears of hand-offs by the server that has the lock,
     /// before anything can be handed to it. The channel, or nothing when it cannot listen.
-    async fn channel(&self, owner: &Owner, keys: &Keys) -> Result<String, Failure> {
+    async fn channel(
+        &self,
+        cx: &CallContext,
+        owner: &Owner,
+        keys: &Keys,
+    ) -> Result<String, Failure> {
         let channel = self.prefix().channel(&owner.client());
-        let connection = self.servers.connection(keys.lock()).await?;
+        let connection = self.servers.connection(cx, keys.lock()).await?;
         let heard = connection.subscribe(&channel).await?;
         // A waiter that no release can notify must poll.
         let heard = heard && connection.server.missing.for_notifications().is_empty();

@@ -33,7 +33,7 @@ use super::{
     servers::Servers,
 };
 use crate::{
-    backend::Failure,
+    backend::{CallContext, Failure},
     task::{JoinSet, spawn},
 };
 
@@ -100,6 +100,7 @@ impl Batcher {
     /// was done: the lock is not free, or not this owner's, or somebody waits for it.
     pub(super) async fn run(
         &self,
+        cx: &CallContext,
         op: BatchedOp,
         name: &Name,
         owner: &Owner,
@@ -114,7 +115,7 @@ impl Batcher {
         if self.underway.fetch_add(1, Ordering::Relaxed) < FEW || self.servers.are_apart() {
             // On the heap: among many it is not needed.
             let call = call(&self.prefix, &[ask]);
-            return alone(&Box::pin(self.servers.run_once(&call)).await?);
+            return alone(&Box::pin(self.servers.run_once(cx, &call)).await?);
         }
         let (caller, answer) = oneshot::channel();
         // If nobody receives it, the answer says so.
@@ -243,11 +244,16 @@ async fn gather(
 /// Asks the server for all of them, and tells each caller its part.
 async fn answer(servers: Arc<Servers>, prefix: Prefix, asks: Vec<(Ask, Caller)>) {
     let (asks, callers): (Vec<Ask>, Vec<Caller>) = asks.into_iter().unzip();
-    let answers = match servers.run_once(&call(&prefix, &asks)).await {
+    let answers = match servers
+        .run_once(CallContext::NORMAL, &call(&prefix, &asks))
+        .await
+    {
         // It may be the fault of one of them, so each is asked alone.
         Err(fault) if fault.did_nothing() && asks.len() > 1 => {
             let calls = asks.chunks(1).map(|ask| call(&prefix, ask)).collect();
-            let answers = servers.run_all(calls, Timeouts::CALL).await;
+            let answers = servers
+                .run_all(CallContext::NORMAL, calls, Timeouts::CALL)
+                .await;
             answers.into_iter().map(|it| alone(&it?)).collect()
         }
         reply => match reply.and_then(|reply| words(&reply, asks.len())) {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure, Sent,
+        CallContext, Failure, Sent,
         health::{Finding, Verdict},
     },
     clock::Clock,
@@ -27,8 +27,8 @@ use crate::{
 
 impl Redis {
     /// What each server says that can cost a lock.
-    pub(super) async fn examine(&self) -> Result<Vec<Finding>, Failure> {
-        let (connections, missing) = self.servers.probe().await;
+    pub(super) async fn examine(&self, cx: &CallContext) -> Result<Vec<Finding>, Failure> {
+        let (connections, missing) = self.servers.probe(cx).await;
         let is_alone = connections.len() == 1 && missing.is_none();
         let mut findings = match missing {
             Some(failure) if connections.is_empty() => return Err(failure),

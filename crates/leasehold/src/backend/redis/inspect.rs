@@ -7,13 +7,13 @@ use redis::Value;
 
 use super::{
     Redis,
-    connection::{Connection, Timeouts},
+    connection::{Connection, Fault, Timeouts},
     failure,
     keys::{Keys, Prefix, name_of, pattern},
     reply::{self, array, data, string},
     script::{Call, INSPECT},
 };
-use crate::backend::{Cursor, Failure, ScanStep, node::Reply};
+use crate::backend::{BoxFuture, CallContext, Cursor, Failure, ScanStep};
 
 /// How many names a step of a scan should find. `SCAN` looks at no fewer keys.
 const STEP: usize = 250;
@@ -23,7 +23,7 @@ const MAX_COUNT: usize = 5000;
 const BATCH: usize = 100;
 
 /// Runs scripts where their keys are.
-type Ask<'a, 'b> = &'b (dyn Fn(Vec<Call>) -> Reply<'a, Vec<Result<Value, Failure>>> + Sync);
+type Ask<'a, 'b> = &'b (dyn Fn(Vec<Call>) -> BoxFuture<'a, Vec<Result<Value, Fault>>> + Sync);
 
 /// The arguments of the next `SCAN`. Its cursor means nothing to another server.
 #[derive(Clone, Debug)]
@@ -46,13 +46,13 @@ struct Remaining(Vec<Arc<Connection>>, Position);
 
 impl Redis {
     /// Who holds `name` and who waits for it.
-    pub(super) async fn look(&self, name: &Name) -> Result<Status, Failure> {
+    pub(super) async fn look(&self, cx: &CallContext, name: &Name) -> Result<Status, Failure> {
         let keys = self.keys(name);
         let call = Call::new(&INSPECT, &keys.all());
         let used = self.servers.current_for(keys.lock());
-        let reply = match self.servers.run(&call).await {
+        let reply = match self.servers.run(cx, &call).await {
             // A read can be repeated on the connection that replaces a dead one.
-            Err(_) if used.is_some_and(|it| it.is_broken()) => self.servers.run(&call).await?,
+            Err(_) if used.is_some_and(|it| it.is_broken()) => self.servers.run(cx, &call).await?,
             reply => reply?,
         };
         Ok(reply::status(&reply, name.as_str())?.0)
@@ -61,30 +61,38 @@ impl Redis {
     /// One `SCAN`, and the locks that it finds.
     pub(super) async fn scan_step(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScanStep, Failure> {
         if let Some(cursor) = cursor {
-            return self.advance(prefix, cursor.position()?).await;
+            return self.advance(cx, prefix, cursor.position()?).await;
         }
-        let (connections, missing) = match self.servers.probe().await {
+        let (connections, missing) = match self.servers.probe(cx).await {
             (connections, Some(missing)) if connections.is_empty() => return Err(missing),
             probed => probed,
         };
         let start = Remaining(connections, Position::default());
-        match self.advance(prefix, &start).await {
+        match self.advance(cx, prefix, &start).await {
             Ok(step) => Ok(ScanStep { missing, ..step }),
             Err(failure) => Err(missing.unwrap_or(failure)),
         }
     }
 
-    async fn advance(&self, prefix: &str, from: &Remaining) -> Result<ScanStep, Failure> {
+    async fn advance(
+        &self,
+        cx: &CallContext,
+        prefix: &str,
+        from: &Remaining,
+    ) -> Result<ScanStep, Failure> {
         let Remaining(connections, position) = from;
         let Some((connection, others)) = connections.split_first() else {
             return Ok(ScanStep::default());
         };
         let (names, next) = scan(connection, self.prefix(), prefix, position).await?;
-        let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, Timeouts::CALL)) };
+        let ask = |calls| -> BoxFuture<'_, _> {
+            Box::pin(self.servers.run_all(cx, calls, Timeouts::CALL))
+        };
         let entries = statuses(&ask, self.prefix(), &names).await?;
         let next = match next {
             Some(position) => Some(Remaining(connections.clone(), position)),
@@ -138,7 +146,7 @@ pub(super) async fn statuses(
 fn read(
     own: &Prefix,
     names: &[Name],
-    replies: Vec<Result<Value, Failure>>,
+    replies: Vec<Result<Value, Fault>>,
 ) -> Result<Vec<Status>, Failure> {
     let mut entries = Vec::new();
     for (name, reply) in names.iter().zip(replies) {

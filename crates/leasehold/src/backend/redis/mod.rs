@@ -29,9 +29,11 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Attempt, ClientId, Name, Owner, Released, Renewal, Renewed, Request, Status};
+use leasehold_core::{Attempt, Name, Owner, Released, Renewal, Renewed, Request, Status};
 
-use self::{batcher::Batcher, contended::Contended, push::Router, servers::Servers};
+use self::{
+    batcher::Batcher, connection::Fault, contended::Contended, push::Router, servers::Servers,
+};
 pub use self::{
     config::Config,
     connection::{Dialed, Stream},
@@ -41,10 +43,9 @@ pub use self::{
     script::{Script, scripts},
 };
 use super::{
-    Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, MultiAttempt, Replies,
-    ScanStep,
+    Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Failure,
+    Finding, MultiAttempt, Replies, ScanStep, common::activity::Activity,
 };
-use crate::clock::Clock;
 
 mod acquire;
 mod batcher;
@@ -119,6 +120,10 @@ impl Redis {
         })
     }
 
+    const fn activity(&self) -> &Activity {
+        &self.config.activity
+    }
+
     fn prefix(&self) -> &Prefix {
         self.config.prefix()
     }
@@ -146,85 +151,138 @@ impl Backend for Redis {
         capabilities
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.router.listeners.attach(client)
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let events = self.router.listeners.attach(client.id());
+        self.activity().attach(client, events)
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.take(request).await
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        self.activity().track(move || async move {
+            match self.take(cx, request).await {
+                Err(Fault::InGrace(until)) => Ok(Attempt::InGrace { until }),
+                attempt => Ok(attempt?),
+            }
+        })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.renew_by_shard(renewals).await
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        self.activity()
+            .track(move || self.renew_by_shard(cx, renewals))
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.give_up(name, owner, min_hold).await
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        self.activity()
+            .track(move || self.give_up(cx, name, owner, min_hold))
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.batcher.settle(&renewal.owner).await;
-        // No lease hangs on a connection, so there is nothing else to do.
-        let renewed = self.renew_one(renewal).await;
-        self.forget(&renewal.owner).await;
-        renewed
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        self.activity().track(move || async move {
+            self.batcher.settle(&renewal.owner).await;
+            // No lease hangs on a connection, so there is nothing else to do.
+            let renewed = self.renew_one(cx, renewal).await;
+            self.forget(&renewal.owner).await;
+            renewed
+        })
     }
 
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        self.take_all(requests).await
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        self.activity().track(move || async move {
+            match self.take_all(cx, requests).await {
+                Err(Fault::InGrace(until)) => Ok(MultiAttempt::InGrace { until }),
+                attempt => Ok(attempt?),
+            }
+        })
     }
 
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.become_reader(renewal).await
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        self.activity()
+            .track(move || self.become_reader(cx, renewal))
     }
 
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        self.set_note(renewal, note).await
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        self.activity()
+            .track(move || self.set_note(cx, renewal, note))
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.look(name).await
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        self.activity().track(move || self.look(cx, name))
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.scan_step(prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        self.activity()
+            .track(move || self.scan_step(cx, prefix, cursor))
     }
 
-    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.tell(name, observed).await
+    fn ask_to_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        self.activity().track(move || self.tell(cx, name, observed))
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.end_lease(name, observed).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        self.activity()
+            .track(move || self.end_lease(cx, name, observed))
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        for connection in self.servers.connections().await? {
-            connection.ask(&redis::cmd("PING")).await?;
-        }
-        Ok(())
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.activity().track(move || async move {
+            for connection in self.servers.connections(cx).await? {
+                connection.ask(&redis::cmd("PING")).await?;
+            }
+            Ok(())
+        })
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        self.examine().await
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.config.clock.clone())
-    }
-
-    fn activities(&self) -> &[Activity] {
-        std::slice::from_ref(&self.config.activity)
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
+    fn diagnose<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+        self.activity().track(move || self.examine(cx))
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::{
     cluster::slot,
     config::Config,
-    connection::{Connection, ConnectionManager, Timeouts},
+    connection::{Connection, ConnectionManager, Fault, Timeouts},
     failure, health, inspect,
     keys::{Keys, Prefix},
     push::Router,
@@ -23,11 +23,10 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Cause, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
-        hedge::Context,
+        BoxFuture, CallContext, Cause, Cursor, EVENT_BUFFER, Failure, Finding, Sent,
         node::{
-            Greeting, Mark, Names, Node, NodeEvent, Notify, QueueState, Queueing, Reply, Session,
-            Unmarked, Vote,
+            HandshakeRequest, Mark, Names, Node, NodeEvent, NodeRuntime, Notify, QueueState,
+            Queueing, Session, Unmarked, Vote,
         },
     },
     error::ErrorKind,
@@ -39,7 +38,7 @@ mod queue;
 const BATCH: usize = 256;
 
 /// A slower response could not show that the node's clock is within 5 s of the others'.
-const GREETING: Timeouts = Timeouts {
+const HANDSHAKE: Timeouts = Timeouts {
     response: Duration::from_secs(10),
     ..Timeouts::CALL
 };
@@ -73,8 +72,8 @@ impl RedisNode {
     }
 
     async fn open(&self) -> Result<Arc<dyn Session>, Failure> {
-        let context = Context::connecting(self.config.connect_timeout);
-        let connection = context.scope(self.manager.connection()).await;
+        let cx = &CallContext::connecting(self.config.connect_timeout);
+        let connection = self.manager.connection(cx).await;
         let connection = connection.map_err(alone)?;
         if connection.server.run.is_none() {
             let message = "INFO is denied or reports no run_id, so restarts would go unnoticed";
@@ -108,8 +107,8 @@ impl Node for RedisNode {
         self.config.call_timeout
     }
 
-    fn activity(&self) -> Option<Activity> {
-        Some(self.config.activity.clone())
+    fn runtime(&self) -> NodeRuntime {
+        NodeRuntime(Some(self.config.activity.clone()))
     }
 
     fn events(&self) -> mpsc::Receiver<NodeEvent> {
@@ -117,7 +116,7 @@ impl Node for RedisNode {
         events.take().unwrap_or_else(|| mpsc::channel(1).1)
     }
 
-    fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
+    fn session(&self) -> BoxFuture<'_, Result<Arc<dyn Session>, Failure>> {
         Box::pin(self.open())
     }
 }
@@ -134,7 +133,7 @@ struct RedisSession {
     config: Config,
     prefix: Prefix,
     votes: String,
-    /// The mark as the server had it at the greeting; empty before.
+    /// The mark as the server had it at the handshake; empty before.
     mark: Mutex<Arc<str>>,
     /// The user's ACL lacks the queue's keys or channels.
     is_queue_denied: AtomicBool,
@@ -200,11 +199,8 @@ impl RedisSession {
         self.judge(self.connection.timed(reply).await?)
     }
 
-    fn run_all(&self, calls: Vec<Call>) -> Reply<'_, Vec<Result<Value, Failure>>> {
-        Box::pin(async move {
-            let replies = self.connection.run_all(&calls, Timeouts::CALL).await;
-            replies.into_iter().map(|it| Ok(it?)).collect()
-        })
+    fn run_all(&self, calls: Vec<Call>) -> BoxFuture<'_, Vec<Result<Value, Fault>>> {
+        Box::pin(async move { self.connection.run_all(&calls, Timeouts::CALL).await })
     }
 
     fn judge(&self, reply: Value) -> Result<Value, Failure> {
@@ -240,11 +236,11 @@ impl Session for RedisSession {
         self.connection.server.has_replicas == Some(true)
     }
 
-    fn ended(&self) -> Reply<'_, ()> {
+    fn ended(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.connection.end())
     }
 
-    fn greet<'a>(&'a self, how: Greeting<'a>) -> Reply<'a, Result<Mark, Failure>> {
+    fn handshake<'a>(&'a self, how: HandshakeRequest<'a>) -> BoxFuture<'a, Result<Mark, Failure>> {
         Box::pin(async move {
             let run = Session::run(self);
             let call = Call::new(&MARK, &[&self.votes])
@@ -254,11 +250,11 @@ impl Session for RedisSession {
                     Unmarked::FromNow => "now",
                     Unmarked::Always => "0",
                 })
-                .arg(how.terms);
+                .arg(how.config);
             // mark.lua uses every command that the handshake does not check.
             let reply = self
                 .connection
-                .run_all(&[call], GREETING)
+                .run_all(&[call], HANDSHAKE)
                 .await
                 .swap_remove(0)
                 .map_err(|fault| match Failure::from(fault) {
@@ -275,7 +271,7 @@ impl Session for RedisSession {
         })
     }
 
-    fn listen<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<bool, Failure>> {
+    fn listen<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move {
             let releases = self.subscribe(self.prefix.releases(&request.name));
             if !self.has_queue() {
@@ -291,42 +287,42 @@ impl Session for RedisSession {
         &'a self,
         request: &'a Request,
         how: Queueing,
-    ) -> Reply<'a, Result<(Vote, QueueState), Failure>> {
+    ) -> BoxFuture<'a, Result<(Vote, QueueState), Failure>> {
         match request.wait.is_some() && self.has_queue() {
             true => Box::pin(self.vote_in_queue(request, how)),
             false => Box::pin(self.plain_vote(request)),
         }
     }
 
-    fn raise<'a>(&'a self, claim: &'a Renewal) -> Reply<'a, Result<bool, Failure>> {
+    fn raise<'a>(&'a self, renewal: &'a Renewal) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move {
             let call = self
-                .call(&RAISE, [&claim.name].into_iter())
-                .arg(claim.owner.as_str())
-                .number(self.slot(&claim.name))
-                .number(claim.token.get());
+                .call(&RAISE, [&renewal.name].into_iter())
+                .arg(renewal.owner.as_str())
+                .number(self.slot(&renewal.name))
+                .number(renewal.token.get());
             yes(&self.run(&call).await?)
         })
     }
 
     fn extend<'a>(
         &'a self,
-        claims: &'a [Renewal],
-        replant: bool,
-    ) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
+        renewals: &'a [Renewal],
+        restore: bool,
+    ) -> BoxFuture<'a, Vec<Result<Renewed, Failure>>> {
         Box::pin(async move {
             let call = |batch: &[Renewal]| {
                 let call = self.call(&EXTEND, batch.iter().map(|it| &it.name));
-                let call = call.arg(if replant { "1" } else { "" });
-                batch.iter().fold(call, |call, claim| {
-                    call.arg(claim.owner.as_str())
-                        .number(claim.token.get())
-                        .number(claim.ttl.as_millis())
+                let call = call.arg(if restore { "1" } else { "" });
+                batch.iter().fold(call, |call, renewal| {
+                    call.arg(renewal.owner.as_str())
+                        .number(renewal.token.get())
+                        .number(renewal.ttl.as_millis())
                 })
             };
-            let batches = claims.chunks(BATCH);
+            let batches = renewals.chunks(BATCH);
             let calls: Vec<Call> = batches.clone().map(call).collect();
-            let replies = self.connection.run_all(&calls, Timeouts::of(claims));
+            let replies = self.connection.run_all(&calls, Timeouts::of(renewals));
             let replies = self.connection.timed(replies).await;
             let read = batches.zip(replies).map(|(batch, reply)| {
                 let ttls: Vec<Ttl> = batch.iter().map(|it| it.ttl).collect();
@@ -345,7 +341,7 @@ impl Session for RedisSession {
         name: &'a Name,
         owner: &'a Owner,
         notify: Notify,
-    ) -> Reply<'a, Result<Released, Failure>> {
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
         match notify {
             Notify::Next { ticket, delay } if self.has_queue() => {
                 Box::pin(self.release_to_next(name, owner, ticket, delay))
@@ -354,11 +350,11 @@ impl Session for RedisSession {
         }
     }
 
-    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> Reply<'a, ()> {
+    fn withdraw<'a>(&'a self, name: &'a Name, owner: &'a Owner, ticket: u64) -> BoxFuture<'a, ()> {
         Box::pin(self.leave_queue(name, owner, ticket))
     }
 
-    fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
+    fn inspect<'a>(&'a self, name: &'a Name) -> BoxFuture<'a, Result<Status, Failure>> {
         Box::pin(async move {
             let call = Call::new(&INSPECT, &Keys::new(&self.prefix, name).all());
             let reply = self.connection.timed(self.connection.run(&call)).await?;
@@ -370,7 +366,7 @@ impl Session for RedisSession {
         &'a self,
         prefix: &'a str,
         cursor: Option<&'a Cursor>,
-    ) -> Reply<'a, Result<Names, Failure>> {
+    ) -> BoxFuture<'a, Result<Names, Failure>> {
         Box::pin(async move {
             let start = inspect::Position::default();
             let position = cursor.map_or(Ok(&start), Cursor::position)?;
@@ -379,13 +375,13 @@ impl Session for RedisSession {
         })
     }
 
-    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> BoxFuture<'a, Result<Vec<Status>, Failure>> {
         Box::pin(async move {
             inspect::statuses(&|calls| self.run_all(calls), &self.prefix, names).await
         })
     }
 
-    fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
+    fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Failure>> {
         Box::pin(async move { health::examine(&self.connection, &self.config, true).await })
     }
 
@@ -393,7 +389,7 @@ impl Session for RedisSession {
         &'a self,
         name: &'a Name,
         observed: &'a str,
-    ) -> Reply<'a, Result<bool, Failure>> {
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move {
             let call = Call::new(&FORCE, &Keys::new(&self.prefix, name).all())
                 .arg(wire::bytes(observed))

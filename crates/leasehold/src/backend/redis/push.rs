@@ -159,6 +159,11 @@ impl Router {
             || self.may_be_in_grace()
     }
 
+    /// What each grant [reports](leasehold_core::Grant::lost_before).
+    pub(super) fn lost_before(&self) -> Option<Duration> {
+        self.recovery.as_ref()?.lost_before()
+    }
+
     pub(super) fn may_be_in_grace(&self) -> bool {
         (self.recovery.as_deref()).is_some_and(Recovery::may_be_in_grace)
     }

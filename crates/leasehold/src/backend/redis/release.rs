@@ -14,7 +14,11 @@ use super::{
     script::{Call, DROP, FORCE, RELEASE},
     wire,
 };
-use crate::{backend::Failure, error::ErrorKind, task::spawn};
+use crate::{
+    backend::{CallContext, Failure},
+    error::ErrorKind,
+    task::spawn,
+};
 
 /// The arguments of `release.lua`.
 #[derive(Clone, Debug)]
@@ -36,6 +40,7 @@ impl Redis {
     /// Gives up what `owner` has of `name`.
     pub(super) async fn give_up(
         &self,
+        cx: &CallContext,
         name: &Name,
         owner: &Owner,
         min_hold: Option<Duration>,
@@ -44,12 +49,12 @@ impl Redis {
         let mut released = None;
         // Only the whole call waits for the reclaims in flight, which could bring the lock back.
         if min_hold.is_none() && !self.contended.is(name) && !self.router.may_be_in_grace() {
-            released = self.give_up_free(name, owner).await?;
+            released = self.give_up_free(cx, name, owner).await?;
         }
         let released = match released {
             Some(released) => released,
             // On the heap: a lock that nobody waits for needs no room for it.
-            None => Box::pin(self.give_up_any(name, owner, min_hold)).await?,
+            None => Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?,
         };
         self.forget(owner).await;
         Ok(released)
@@ -58,6 +63,7 @@ impl Redis {
     /// Gives up what `owner` has, and serves those who wait.
     async fn give_up_any(
         &self,
+        cx: &CallContext,
         name: &Name,
         owner: &Owner,
         min_hold: Option<Duration>,
@@ -70,20 +76,20 @@ impl Redis {
             min_hold,
         };
         let call = release.call(&self.config).about(owner);
-        let reply = match self.servers.run_once(&call).await {
+        let reply = match self.servers.run_once(cx, &call).await {
             Err(fault)
-                if fault.is_elsewhere() && self.drop_alone(name, owner, min_hold).await? =>
+                if fault.is_elsewhere() && self.drop_alone(cx, name, owner, min_hold).await? =>
             {
                 self.finish_behind(call);
                 return Ok(Released::Released);
             }
-            Err(fault) if fault.is_elsewhere() => self.servers.run(&call).await?,
+            Err(fault) if fault.is_elsewhere() => self.servers.run(cx, &call).await?,
             reply => reply?,
         };
         let (released, mut left) = reply::released(&reply)?;
         // Without a guard, it is a withdrawal, whose owner may be used again.
         if let Some(recovery) = &self.router.recovery
-            && let Some((_, lease)) = self.config.activity.reclaim(owner, true)
+            && let Some((_, lease)) = self.config.activity.clients().reclaim(owner, true)
             && lease.mode != Mode::Exclusive
         {
             recovery.note_shared_release(release);
@@ -91,7 +97,7 @@ impl Redis {
         for _ in 0..STEPS {
             match left.as_deref() {
                 None => break,
-                Some("spent") => match self.servers.run(&call).await {
+                Some("spent") => match self.servers.run(cx, &call).await {
                     Ok(reply) => left = reply::released(&reply)?.1,
                     Err(_) => break,
                 },
@@ -108,8 +114,13 @@ impl Redis {
     }
 
     /// Gives up a lock with the few words that do where nobody waits for it; none if they do not.
-    async fn give_up_free(&self, name: &Name, owner: &Owner) -> Result<Option<Released>, Failure> {
-        match self.batcher.run(BatchedOp::Drop, name, owner).await {
+    async fn give_up_free(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        owner: &Owner,
+    ) -> Result<Option<Released>, Failure> {
+        match self.batcher.run(cx, BatchedOp::Drop, name, owner).await {
             // On the move: the whole call knows what to do then.
             Err(fault) if fault.is_elsewhere() => Ok(None),
             Ok(0) => {
@@ -126,6 +137,7 @@ impl Redis {
     /// full call is refused until all of its keys have arrived. Whether the lock was there.
     async fn drop_alone(
         &self,
+        cx: &CallContext,
         name: &Name,
         owner: &Owner,
         min_hold: Option<Duration>,
@@ -134,7 +146,7 @@ impl Redis {
             return Ok(false);
         }
         let call = Call::new(&DROP, &[self.keys(name).lock()]).arg(owner.as_str());
-        Ok(reply::number(&self.servers.run(&call).await?) == Some(1))
+        Ok(reply::number(&self.servers.run(cx, &call).await?) == Some(1))
     }
 
     /// Serves those who wait for a lock that was given up, as soon as its slot has arrived. They
@@ -145,7 +157,7 @@ impl Redis {
         let (servers, clock) = (Arc::clone(&self.servers), self.config.clock.clone());
         spawn(async move {
             for _ in 0..TRIES {
-                if servers.run(&call).await.is_ok() {
+                if servers.run(CallContext::NORMAL, &call).await.is_ok() {
                     return;
                 }
                 clock.sleep_until(clock.now().after(PAUSE)).await;
@@ -154,9 +166,14 @@ impl Redis {
     }
 
     /// Tells the holder whose value is `observed` to release.
-    pub(super) async fn tell(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.settle(name).await?;
-        let holders = self.look(name).await?.holders;
+    pub(super) async fn tell(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        observed: &str,
+    ) -> Result<bool, Failure> {
+        self.settle(cx, name).await?;
+        let holders = self.look(cx, name).await?.holders;
         let holder = holders
             .iter()
             .find(|it| it.value == observed && it.kind != HolderKind::Kept);
@@ -168,7 +185,7 @@ impl Redis {
             .arg(self.prefix().channel(&owner.client()))
             .arg(format!("revoked {owner}"));
         // Who holds the lock listens at the server that has it.
-        let connection = self.servers.connection(self.keys(name).lock()).await?;
+        let connection = self.servers.connection(cx, self.keys(name).lock()).await?;
         match connection.ask(&publish).await.map_err(Failure::from) {
             Err(failure) if failure.kind() == ErrorKind::Unsupported => Ok(false),
             listeners => Ok(reply::number(&listeners?) > Some(0)),
@@ -176,14 +193,19 @@ impl Redis {
     }
 
     /// Ends the lease whose value is `observed`.
-    pub(super) async fn end_lease(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.settle(name).await?;
+    pub(super) async fn end_lease(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        observed: &str,
+    ) -> Result<bool, Failure> {
+        self.settle(cx, name).await?;
         let victim = Owner::parse(observed).ok();
         let channel = victim.map(|owner| self.prefix().channel(&owner.client()));
         let call = Call::new(&FORCE, &self.keys(name).all())
             .arg(wire::bytes(observed))
             .arg(channel.unwrap_or_default());
-        let reply = self.servers.run(&call).await?;
+        let reply = self.servers.run(cx, &call).await?;
         match reply::number(&reply) {
             Some(0) => Ok(false),
             Some(1) => Ok(true),
@@ -191,8 +213,8 @@ impl Redis {
         }
     }
 
-    async fn settle(&self, name: &Name) -> Result<(), Failure> {
-        let connection = self.servers.connection(self.keys(name).lock()).await?;
+    async fn settle(&self, cx: &CallContext, name: &Name) -> Result<(), Failure> {
+        let connection = self.servers.connection(cx, self.keys(name).lock()).await?;
         connection.settle().await;
         Ok(())
     }

@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::{
     Redis,
-    connection::Timeouts,
+    connection::{Fault, Timeouts},
     failure,
     keys::Keys,
     reply,
@@ -15,46 +15,60 @@ use super::{
     servers::Servers,
     wire,
 };
-use crate::backend::{Failure, Replies};
+use crate::backend::{CallContext, Failure, Replies};
 
 /// How many leases one command renews: half a millisecond of the server's time.
 const BATCH: usize = 256;
 
 impl Redis {
     /// Renews the leases of each shard independently.
-    pub(super) async fn renew_by_shard(&self, renewals: &[Renewal]) -> Replies<'_> {
+    pub(super) async fn renew_by_shard(
+        &self,
+        cx: &CallContext,
+        renewals: &[Renewal],
+    ) -> Replies<'_> {
         let Servers::Cluster(cluster) = &*self.servers else {
-            return self.renew_in_batches(renewals).await.into();
+            return self.renew_in_batches(cx, renewals).await.into();
         };
         let keys = Vec::from_iter(renewals.iter().map(|it| self.prefix().lock(&it.name)));
         let renew = |group: &[usize]| {
             let some = Vec::from_iter(group.iter().map(|&at| renewals[at].clone()));
-            async move { self.renew_in_batches(&some).await }
+            let cx = cx.clone();
+            async move { self.renew_in_batches(&cx, &some).await }
         };
-        Box::pin(cluster.by_shard(&keys, Timeouts::of(renewals).slack, renew)).await
+        Box::pin(cluster.by_shard(cx, &keys, Timeouts::of(renewals).slack, renew)).await
     }
 
     /// One answer for each renewal, in their order; all commands are sent in one go.
-    async fn renew_in_batches(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.replicated(renewals, || self.renew_on_primaries(renewals))
+    async fn renew_in_batches(
+        &self,
+        cx: &CallContext,
+        renewals: &[Renewal],
+    ) -> Vec<Result<Renewed, Failure>> {
+        self.replicated(renewals, || self.renew_on_primaries(cx, renewals))
             .await
     }
 
-    async fn renew_on_primaries(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    async fn renew_on_primaries(
+        &self,
+        cx: &CallContext,
+        renewals: &[Renewal],
+    ) -> Vec<Result<Renewed, Failure>> {
         // In a cluster the keys of a call must be in one slot, and while that moves in one place.
         if !self.servers.are_apart() && !self.hides_shards.load(Relaxed) {
-            let answers = self.renew_in_calls_of(BATCH, renewals).await;
+            let answers = self.renew_in_calls_of(cx, BATCH, renewals).await;
             let spans_slots = |it: &Result<_, _>| it.as_ref().is_err_and(failure::spans_slots);
             if !answers.iter().any(spans_slots) {
                 return answers;
             }
             self.hides_shards.store(true, Relaxed);
         }
-        self.renew_in_calls_of(1, renewals).await
+        self.renew_in_calls_of(cx, 1, renewals).await
     }
 
     async fn renew_in_calls_of(
         &self,
+        cx: &CallContext,
         size: usize,
         renewals: &[Renewal],
     ) -> Vec<Result<Renewed, Failure>> {
@@ -67,7 +81,7 @@ impl Redis {
         };
         let calls: Vec<Call> = batches.iter().map(call).collect();
         self.listen_for(renewals).await;
-        let replies = self.run_with_notes(calls, renewals).await;
+        let replies = self.run_with_notes(cx, calls, renewals).await;
         let mut answers: Vec<Result<Renewed, Failure>> = renewals
             .iter()
             .map(|_| Err(Failure::unavailable("not asked")))
@@ -84,14 +98,15 @@ impl Redis {
     /// go first, so that no lease is renewed without its note, and their replies do not count.
     async fn run_with_notes(
         &self,
+        cx: &CallContext,
         calls: Vec<Call>,
         renewals: &[Renewal],
-    ) -> Vec<Result<Value, Failure>> {
+    ) -> Vec<Result<Value, Fault>> {
         let noted = renewals.iter().filter(|it| it.may_have_note);
         let mut all: Vec<Call> = noted.map(|it| self.note_call(it)).collect();
         let notes = all.len();
         all.extend(calls);
-        let mut replies = self.servers.run_all(all, Timeouts::of(renewals)).await;
+        let mut replies = self.servers.run_all(cx, all, Timeouts::of(renewals)).await;
         replies.split_off(notes)
     }
 
@@ -101,21 +116,32 @@ impl Redis {
             .number(renewal.ttl.as_millis())
     }
 
-    pub(super) async fn renew_one(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let mut renewed = self.renew_in_batches(std::slice::from_ref(renewal)).await;
+    pub(super) async fn renew_one(
+        &self,
+        cx: &CallContext,
+        renewal: &Renewal,
+    ) -> Result<Renewed, Failure> {
+        let mut renewed = self
+            .renew_in_batches(cx, std::slice::from_ref(renewal))
+            .await;
         renewed.pop().unwrap_or(Ok(Renewed::Missing))
     }
 
     /// Turns an exclusive lease into a reader's.
-    pub(super) async fn become_reader(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+    pub(super) async fn become_reader(
+        &self,
+        cx: &CallContext,
+        renewal: &Renewal,
+    ) -> Result<Renewed, Failure> {
         let keys = self.keys(&renewal.name);
         let call = with_lease(Call::new(&DOWNGRADE, &keys.all()), renewal);
-        self.run_for_lease(&call, renewal).await
+        self.run_for_lease(cx, &call, renewal).await
     }
 
     /// Publishes what a holder has to say, or takes it back.
     pub(super) async fn set_note(
         &self,
+        cx: &CallContext,
         renewal: &Renewal,
         note: Option<&str>,
     ) -> Result<Renewed, Failure> {
@@ -123,12 +149,17 @@ impl Redis {
         let call = note
             .into_iter()
             .fold(with_lease(call, renewal), |call, note| call.arg(note));
-        self.run_for_lease(&call, renewal).await
+        self.run_for_lease(cx, &call, renewal).await
     }
 
-    async fn run_for_lease(&self, call: &Call, renewal: &Renewal) -> Result<Renewed, Failure> {
+    async fn run_for_lease(
+        &self,
+        cx: &CallContext,
+        call: &Call,
+        renewal: &Renewal,
+    ) -> Result<Renewed, Failure> {
         let renewals = std::slice::from_ref(renewal);
-        let run = || async { read(&[0], renewals, self.servers.run(call).await) };
+        let run = || async { read(&[0], renewals, self.servers.run(cx, call).await) };
         let mut answers = self.replicated(renewals, run).await;
         answers.pop().unwrap_or(Ok(Renewed::Missing))
     }
@@ -169,10 +200,13 @@ fn with_lease(call: Call, renewal: &Renewal) -> Call {
 fn read(
     batch: &[usize],
     renewals: &[Renewal],
-    reply: Result<Value, Failure>,
+    reply: Result<Value, Fault>,
 ) -> Vec<Result<Renewed, Failure>> {
     let ttls: Vec<Ttl> = batch.iter().map(|&index| renewals[index].ttl).collect();
-    match reply.and_then(|reply| reply::renewed(&reply, &ttls)) {
+    match reply
+        .map_err(Failure::from)
+        .and_then(|reply| reply::renewed(&reply, &ttls))
+    {
         Ok(answers) => answers.into_iter().map(Ok).collect(),
         Err(failure) => ttls.iter().map(|_| Err(failure.clone())).collect(),
     }

@@ -86,17 +86,17 @@ pub(super) fn queue_state(reply: &Value) -> QueueState {
 /// What mark.lua answered.
 pub(super) fn mark(reply: &Value) -> Result<(Mark, String), Failure> {
     let read = || {
-        let [now, since, used, terms] = array(reply)? else {
+        let [now, since, used, config] = array(reply)? else {
             return None;
         };
         let now = u64::try_from(number(now)?).ok()?;
-        let (since, terms) = (string(since)?, string(terms)?);
+        let (since, config) = (string(since)?, string(config)?);
         let complete = |since: u64| Duration::from_millis((now / 1000).saturating_sub(since));
         let mark = Mark {
             now,
             complete_for: since.parse().ok().map(complete),
             is_used: number(used)? > 0,
-            other_terms: (!terms.is_empty()).then(|| terms.into()),
+            other_config: (!config.is_empty()).then(|| config.into()),
         };
         Some((mark, since.to_owned()))
     };

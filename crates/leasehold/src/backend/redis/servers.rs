@@ -13,7 +13,7 @@ use super::{
     sentinel::Watch,
     topology::Topology,
 };
-use crate::backend::Failure;
+use crate::backend::{CallContext, Failure};
 
 /// The servers that have the locks.
 #[derive(Debug)]
@@ -35,27 +35,34 @@ impl Servers {
     }
 
     /// The connection to the server that has `key`.
-    pub(super) async fn connection(&self, key: &str) -> Result<Arc<Connection>, Failure> {
+    pub(super) async fn connection(
+        &self,
+        cx: &CallContext,
+        key: &str,
+    ) -> Result<Arc<Connection>, Failure> {
         match self {
-            Self::One(manager) => manager.connection().await,
-            Self::Cluster(cluster) => Box::pin(cluster.connection(key)).await,
+            Self::One(manager) => manager.connection(cx).await,
+            Self::Cluster(cluster) => Box::pin(cluster.connection(cx, key)).await,
         }
     }
 
     /// The connections to all of them.
-    pub(super) async fn connections(&self) -> Result<Vec<Arc<Connection>>, Failure> {
-        let (connections, missing) = self.probe().await;
+    pub(super) async fn connections(
+        &self,
+        cx: &CallContext,
+    ) -> Result<Vec<Arc<Connection>>, Failure> {
+        let (connections, missing) = self.probe(cx).await;
         missing.map_or(Ok(connections), Err)
     }
 
     /// The connections to the primaries that respond, and a failure that names the others.
-    pub(super) async fn probe(&self) -> (Vec<Arc<Connection>>, Option<Failure>) {
+    pub(super) async fn probe(&self, cx: &CallContext) -> (Vec<Arc<Connection>>, Option<Failure>) {
         match self {
-            Self::One(manager) => match manager.connection().await {
+            Self::One(manager) => match manager.connection(cx).await {
                 Ok(connection) => (vec![connection], None),
                 Err(failure) => (Vec::new(), Some(failure)),
             },
-            Self::Cluster(cluster) => Box::pin(cluster.probe()).await,
+            Self::Cluster(cluster) => Box::pin(cluster.probe(cx)).await,
         }
     }
 
@@ -76,36 +83,34 @@ impl Servers {
     }
 
     /// Runs a script where its keys are. While these move, that is tried again for a moment.
-    pub(super) async fn run(&self, call: &Call) -> Result<Value, Failure> {
+    pub(super) async fn run(&self, cx: &CallContext, call: &Call) -> Result<Value, Fault> {
         match self {
-            Self::One(manager) => Ok(manager.connection().await?.run(call).await?),
-            Self::Cluster(cluster) => Box::pin(cluster.run(call)).await,
+            Self::One(manager) => manager.connection(cx).await?.run(call).await,
+            Self::Cluster(cluster) => Box::pin(cluster.run(cx, call)).await,
         }
     }
 
     /// The same once: a call whose keys move is refused.
-    pub(super) async fn run_once(&self, call: &Call) -> Result<Value, Fault> {
+    pub(super) async fn run_once(&self, cx: &CallContext, call: &Call) -> Result<Value, Fault> {
         match self {
-            Self::One(manager) => manager.connection().await?.run(call).await,
-            Self::Cluster(cluster) => Box::pin(cluster.run_once(call)).await,
+            Self::One(manager) => manager.connection(cx).await?.run(call).await,
+            Self::Cluster(cluster) => Box::pin(cluster.run_once(cx, call)).await,
         }
     }
 
     /// Runs scripts, in one go at each server; one result for each.
     pub(super) async fn run_all(
         &self,
+        cx: &CallContext,
         calls: Vec<Call>,
         timeouts: Timeouts,
-    ) -> Vec<Result<Value, Failure>> {
+    ) -> Vec<Result<Value, Fault>> {
         match self {
-            Self::One(manager) => match manager.connection().await {
-                Ok(connection) => {
-                    let replies = connection.run_all(&calls, timeouts).await.into_iter();
-                    replies.map(|reply| reply.map_err(Into::into)).collect()
-                }
-                Err(failure) => vec![Err(failure); calls.len()],
+            Self::One(manager) => match manager.connection(cx).await {
+                Ok(connection) => connection.run_all(&calls, timeouts).await,
+                Err(failure) => vec![Err(failure.into()); calls.len()],
             },
-            Self::Cluster(cluster) => Box::pin(cluster.run_all(calls, timeouts)).await,
+            Self::Cluster(cluster) => Box::pin(cluster.run_all(cx, calls, timeouts)).await,
         }
     }
 

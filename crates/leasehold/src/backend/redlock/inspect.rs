@@ -9,7 +9,7 @@ use super::{
     round::{Round, Timeout},
     voter::Voter,
 };
-use crate::backend::{Failure, hedge::Context, node::Session};
+use crate::backend::{CallContext, Failure, Priority, node::Session};
 
 /// What each node answered, in their order; `None` where there was no answer.
 pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
@@ -17,6 +17,7 @@ pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
 /// Asks every node that is there. All are waited for, for a while: what only some say is easily
 /// taken for what a majority says. Fails unless a majority answers.
 pub(super) async fn ask<T, F>(
+    cx: &CallContext,
     nodes: &Arc<Nodes>,
     question: impl Fn(Arc<dyn Session>) -> F + Send + Sync,
 ) -> Result<Answers<T>, Failure>
@@ -24,15 +25,15 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, Failure>> + Send + 'static,
 {
-    let sessions = connected(nodes).await;
-    ask_among(nodes, sessions, |_, session| question(session)).await
+    let sessions = connected(cx, nodes).await;
+    ask_among(cx, nodes, sessions, |_, session| question(session)).await
 }
 
 /// The sessions of the nodes that are there, or come in time.
-pub(super) async fn connected(nodes: &Nodes) -> Vec<Option<Arc<dyn Session>>> {
+pub(super) async fn connected(cx: &CallContext, nodes: &Nodes) -> Vec<Option<Arc<dyn Session>>> {
     /// For those that are being connected to. They are left out afterwards, and go on connecting.
     const COMING: Duration = Duration::from_millis(300);
-    if Context::current().is_connection_check {
+    if cx.priority() == Priority::ConnectionCheck {
         nodes.await_voters(COMING).await;
     } else {
         nodes.settle(COMING).await;
@@ -45,6 +46,7 @@ pub(super) async fn connected(nodes: &Nodes) -> Vec<Option<Arc<dyn Session>>> {
 
 /// [`ask`] with these `sessions`. The question also gets the node's index.
 pub(super) async fn ask_among<T, F>(
+    cx: &CallContext,
     nodes: &Arc<Nodes>,
     sessions: Vec<Option<Arc<dyn Session>>>,
     question: impl Fn(usize, Arc<dyn Session>) -> F + Send + Sync,
@@ -61,7 +63,7 @@ where
         said += usize::from(answer.is_ok());
         answers[at] = Some(answer);
         if said >= nodes.size.majority() {
-            if Context::current().is_connection_check && has_quorum(nodes, &answers) {
+            if cx.priority() == Priority::ConnectionCheck && has_quorum(nodes, &answers) {
                 break;
             }
             limit.shorten();
@@ -145,8 +147,12 @@ fn common(named: &[&Holder]) -> Option<FencingToken> {
     tokens().max_by_key(|token| (frequency(token), *token))
 }
 
-pub(super) async fn one(nodes: &Arc<Nodes>, name: &Name) -> Result<Status, Failure> {
-    let answers = ask(nodes, |session| {
+pub(super) async fn one(
+    cx: &CallContext,
+    nodes: &Arc<Nodes>,
+    name: &Name,
+) -> Result<Status, Failure> {
+    let answers = ask(cx, nodes, |session| {
         let name = name.clone();
         async move { session.inspect(&name).await }
     });

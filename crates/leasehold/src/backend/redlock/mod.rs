@@ -31,18 +31,18 @@ use std::{
 };
 
 use leasehold_core::{
-    Attempt, ClientId, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status, quorum::Size,
+    Attempt, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status, quorum::Size,
 };
 use tokio_util::sync::DropGuard;
 
 pub use self::config::{Config, Settings};
 use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, state::lock, streaks::Streaks};
 use super::{
-    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, HandOff,
-    MultiAttempt, Replies, ScanStep,
+    Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Event,
+    Failure, Finding, HandOff, MultiAttempt, Replies, ScanStep,
+    common::activity::track,
     node::{Node, Unmarked},
 };
-use crate::clock::Clock;
 
 mod acquire;
 mod ballot;
@@ -181,84 +181,127 @@ impl Backend for Redlock {
         capabilities
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.queue.listeners.attach(client)
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        for activity in &self.nodes.activities[1..] {
+            activity.add_client(client.clone());
+        }
+        let events = self.queue.listeners.attach(client.id());
+        let attachment = self.nodes.activities[0].attach(client, events);
+        attachment.with_clock(self.nodes.settings.clock.clone())
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.check(request)?;
-        self.attempt(request).await
+    fn acquire<'a>(
+        &'a self,
+        _: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        track(&self.nodes.activities, move || async move {
+            self.check(request)?;
+            self.attempt(request).await
+        })
     }
 
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         self.queue.take_place(owner)
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.nodes.await_voters(self.nodes.round_timeout).await;
-        renew::many(&self.nodes, renewals).await
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        _: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        track(&self.nodes.activities, move || async move {
+            self.nodes.await_voters(self.nodes.round_timeout).await;
+            renew::many(&self.nodes, renewals).await
+        })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         _min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.nodes.resume(self.nodes.round_timeout).await;
-        lock(&self.streaks).released(name, owner, self.nodes.settings.clock.now());
-        release::run(&self.nodes, name, owner).await
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        track(&self.nodes.activities, move || async move {
+            self.nodes.resume(self.nodes.round_timeout).await;
+            lock(&self.streaks).released(name, owner, self.nodes.settings.clock.now());
+            release::run(cx, &self.nodes, name, owner).await
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.nodes.await_voters(self.nodes.round_timeout).await;
-        if let Some(ticket) = self.nodes.leases.detach(&renewal.owner).ticket {
-            self.queue.withdraw(&renewal.name, &renewal.owner, ticket);
-        }
-        renew::one(&self.nodes, renewal).await
+    fn detach<'a>(
+        &'a self,
+        _: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        track(&self.nodes.activities, move || async move {
+            self.nodes.await_voters(self.nodes.round_timeout).await;
+            if let Some(ticket) = self.nodes.leases.detach(&renewal.owner).ticket {
+                self.queue.withdraw(&renewal.name, &renewal.owner, ticket);
+            }
+            renew::one(&self.nodes, renewal).await
+        })
     }
 
-    async fn acquire_all(&self, _requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        Err(Failure::lacks_capability(
-            "redlock: does not support atomic multi-locks",
-        ))
+    fn acquire_all<'a>(
+        &'a self,
+        _: &'a CallContext,
+        _requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        track(&self.nodes.activities, move || async move {
+            Err(Failure::lacks_capability(
+                "redlock: does not support atomic multi-locks",
+            ))
+        })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        inspect::one(&self.nodes, name).await
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        track(&self.nodes.activities, move || {
+            inspect::one(cx, &self.nodes, name)
+        })
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        scan::step(&self.nodes, prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        track(&self.nodes.activities, move || {
+            scan::step(cx, &self.nodes, prefix, cursor)
+        })
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        force::run(&self.nodes, name, observed).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        track(&self.nodes.activities, move || {
+            force::run(cx, &self.nodes, name, observed)
+        })
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        let pinged = inspect::ask(&self.nodes, |session| {
-            let nodes = Arc::clone(&self.nodes);
-            async move { nodes.read_mark(&*session, Unmarked::Look).await }
-        });
-        pinged.await.map(drop)
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        track(&self.nodes.activities, move || async move {
+            let pinged = inspect::ask(cx, &self.nodes, |session| {
+                let nodes = Arc::clone(&self.nodes);
+                async move { nodes.read_mark(&*session, Unmarked::Look).await }
+            });
+            pinged.await.map(drop)
+        })
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        Ok(health::examine(&self.nodes).await)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        &self.nodes.activities
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.nodes.settings.clock.clone()).filter(|it| !it.is_system())
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
+    fn diagnose<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+        track(&self.nodes.activities, move || async move {
+            Ok(health::examine(&self.nodes).await)
+        })
     }
 }
 

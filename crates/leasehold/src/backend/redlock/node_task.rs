@@ -1,7 +1,7 @@
-//! The task that owns one node's connection: it greets the node, and sends its pending releases.
+//! The task that owns one node's connection: it does the handshakes, and sends pending releases.
 //!
 //! It pauses while the client is idle. But the exclusion of a restarted node begins when a client
-//! first greets it. So a lost connection resumes the tasks too, or two restarts in one idle gap
+//! first checks it. So a lost connection resumes the tasks too, or two restarts in one idle gap
 //! would leave the next call no majority.
 
 use std::{future::pending, mem, slice, sync::Arc, time::Duration};
@@ -14,18 +14,18 @@ use super::{
     voter::{self, Exclusion},
 };
 use crate::backend::{
-    Activity, Failure,
-    common::activity::InUse,
+    Failure,
+    common::activity::{Activity, InUse},
     node::{Notify, Session, Unmarked},
 };
 
-/// How often a node is greeted again, to check its clock.
-const GREETING_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the handshake is repeated, to check the node's clock.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often pending releases are retried on one connection.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after a node has refused a connection or a greeting.
+/// The pause after a node has refused a connection or a handshake.
 const REFUSAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The shortest sleep that a timer keeps to.
@@ -44,7 +44,7 @@ pub(super) struct NodeTask {
 }
 
 impl NodeTask {
-    /// Never returns. After an idle time the node is excluded until it is greeted again, because its
+    /// Never returns. After an idle time the node is excluded until its next handshake, because its
     /// clock or its process may have changed.
     pub(super) async fn run(&self, on_connected: impl Fn() + Send + Sync) {
         let activity = &self.nodes.activities[self.at];
@@ -80,7 +80,7 @@ impl NodeTask {
 
     async fn stay_connected(&self, on_connected: impl Fn() + Send + Sync) {
         loop {
-            let calls = self.nodes.activities[self.at].calls();
+            let calls = self.nodes.activities[self.at].clients().calls();
             match self.member().node.session().await {
                 Ok(session) => {
                     tokio::select! { biased;
@@ -101,12 +101,12 @@ impl NodeTask {
         }
     }
 
-    /// Greets the node periodically, and sends its pending releases in between.
+    /// Repeats the handshake periodically, and sends pending releases in between.
     async fn maintain(&self, session: &Arc<dyn Session>, on_connected: impl Fn() + Send + Sync) {
         let mut is_new = true;
         self.nodes.leases.doubt(self.at);
         loop {
-            if let Err(failure) = self.greet_and_mark(session).await {
+            if let Err(failure) = self.check_and_mark(session).await {
                 self.set(Connection::Unavailable(failure));
                 self.sleep(REFUSAL_BACKOFF).await;
                 continue;
@@ -115,7 +115,7 @@ impl NodeTask {
                 on_connected();
             }
             // A node that stalls misses releases, and may resume on the same connection.
-            let next = self.now().after(GREETING_INTERVAL);
+            let next = self.now().after(HANDSHAKE_INTERVAL);
             while self.now() < next {
                 self.send_pending_releases(&**session).await;
                 self.sleep(RELEASE_INTERVAL.min(next - self.now())).await;
@@ -125,8 +125,8 @@ impl NodeTask {
 
     /// A missing restart marker is written only once the node's clock is right, because the marker
     /// is a time on that clock.
-    async fn greet_and_mark(&self, session: &Arc<dyn Session>) -> Result<(), Failure> {
-        if self.greet(session, Unmarked::Look).await? {
+    async fn check_and_mark(&self, session: &Arc<dyn Session>) -> Result<(), Failure> {
+        if self.handshake(session, Unmarked::Look).await? {
             return Ok(());
         }
         let is_clock_right = || {
@@ -135,14 +135,18 @@ impl NodeTask {
         };
         tokio::select! { biased;
             () = self.nodes.until(is_clock_right) => {
-                self.greet(session, Unmarked::FromNow).await.map(drop)
+                self.handshake(session, Unmarked::FromNow).await.map(drop)
             }
-            () = self.sleep(GREETING_INTERVAL) => Ok(()),
+            () = self.sleep(HANDSHAKE_INTERVAL) => Ok(()),
         }
     }
 
     /// Measures the node's clock, and returns whether it has a restart marker.
-    async fn greet(&self, session: &Arc<dyn Session>, unmarked: Unmarked) -> Result<bool, Failure> {
+    async fn handshake(
+        &self,
+        session: &Arc<dyn Session>,
+        unmarked: Unmarked,
+    ) -> Result<bool, Failure> {
         let sent = self.now();
         let mark = self.nodes.read_mark(&**session, unmarked).await?;
         let round_trip = self.now() - sent;
@@ -152,8 +156,8 @@ impl NodeTask {
         let votes_from = mark
             .complete_for
             .map(|span| self.now().after(wait.saturating_sub(span)));
-        if let Some(terms) = mark.other_terms {
-            self.nodes.compare_terms(terms);
+        if let Some(config) = mark.other_config {
+            self.nodes.compare_config(config);
         }
         self.set(Connection::Ready(Handshake {
             session: Arc::clone(session),
@@ -233,8 +237,8 @@ mod tests {
     use super::*;
     use crate::{
         backend::{
-            common::activity::Demand,
-            node::{Node, NodeEvent, Reply},
+            BoxFuture, ClientHandle, Demand,
+            node::{Node, NodeEvent, NodeRuntime},
             redlock::Settings,
         },
         clock::Clock,
@@ -245,6 +249,10 @@ mod tests {
     struct Down(AtomicU32);
 
     impl Node for Down {
+        fn runtime(&self) -> NodeRuntime {
+            NodeRuntime::default()
+        }
+
         fn address(&self) -> String {
             "down".into()
         }
@@ -253,7 +261,7 @@ mod tests {
             mpsc::channel(1).1
         }
 
-        fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
+        fn session(&self) -> BoxFuture<'_, Result<Arc<dyn Session>, Failure>> {
             self.0.fetch_add(1, Relaxed);
             Box::pin(async {
                 sleep(Duration::from_secs(1)).await;
@@ -271,7 +279,9 @@ mod tests {
             Size::new(1).unwrap(),
             settings,
         );
-        nodes.activities[0].report_from(&ClientId::new(1), Weak::<Mutex<Demand>>::new());
+        let dropped = ClientHandle::new(ClientId::new(1));
+        dropped.report_from(Weak::<Mutex<Demand>>::new());
+        nodes.activities[0].add_client(dropped);
         let task = NodeTask {
             nodes: Arc::new(nodes),
             at: 0,

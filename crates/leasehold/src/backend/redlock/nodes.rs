@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Failure, Sent,
-        common::warnings::Acknowledged,
-        node::{Greeting, Mark, Node, Session, Unmarked},
+        Failure, Sent,
+        common::{activity::Activity, warnings::Acknowledged},
+        node::{HandshakeRequest, Mark, Node, Session, Unmarked},
     },
     error::ErrorKind,
     task::spawn_on,
@@ -48,9 +48,9 @@ pub(super) struct Nodes {
     pub(super) stop: CancellationToken,
     pub(super) runtime: Handle,
     /// This client's nodes and `max_ttl`, for other clients to compare.
-    terms: String,
-    /// The last differing terms that were logged.
-    reported_terms: Mutex<Option<String>>,
+    config: String,
+    /// The last differing configuration that was logged.
+    reported_config: Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Member {
 impl Nodes {
     pub(super) fn new(nodes: Vec<Arc<dyn Node>>, size: Size, settings: Settings) -> Self {
         let own = || Activity::new(settings.clock.clone(), None, Acknowledged::default(), None);
-        let activities = Vec::from_iter(nodes.iter().map(|it| it.activity().unwrap_or_else(own)));
+        let activities = Vec::from_iter(nodes.iter().map(|it| it.runtime().0.unwrap_or_else(own)));
         let members = Vec::from_iter(nodes.into_iter().map(|node| Member {
             address: node.address(),
             node,
@@ -80,7 +80,7 @@ impl Nodes {
         let call_timeout = members.iter().map(|it| it.node.call_timeout()).max();
         Self {
             round_timeout: call_timeout.unwrap_or_default() / 5 * 4,
-            terms: format!("max_ttl {:?}, {}", settings.max_ttl, addresses.join(", ")),
+            config: format!("max_ttl {:?}, {}", settings.max_ttl, addresses.join(", ")),
             runtime: activities[0]
                 .runtime()
                 .cloned()
@@ -92,7 +92,7 @@ impl Nodes {
             leases: Leases::default(),
             changed: Notify::new(),
             stop: CancellationToken::new(),
-            reported_terms: Mutex::default(),
+            reported_config: Mutex::default(),
         }
     }
 
@@ -163,7 +163,7 @@ impl Nodes {
     /// Waits up to `limit` for nodes that are idle, or have not been tried since they refused an
     /// earlier call, unless the others are a majority.
     pub(super) async fn resume(&self, limit: Duration) {
-        let calls = self.activities[0].calls();
+        let calls = self.activities[0].clients().calls();
         let is_current = |calls| {
             let is_outdated = |it: &Member| it.state().connection.is_outdated(calls);
             !self.members.iter().any(is_outdated)
@@ -199,7 +199,7 @@ impl Nodes {
         self.members.iter().map(connection).collect()
     }
 
-    /// Whether a majority has answered its last greeting within this time.
+    /// Whether a majority has answered its last handshake within this time.
     pub(super) fn is_within(&self, round_trip: Duration) -> bool {
         let connections = self.connections();
         let handshakes = connections.iter().filter_map(Connection::handshake);
@@ -223,27 +223,29 @@ impl Nodes {
         self.members[at].state().defer(release, now);
     }
 
-    /// Reads a node's restart marker, and stores this client's terms there.
+    /// Reads a node's restart marker, and stores this client's config there.
     pub(super) async fn read_mark(
         &self,
         session: &dyn Session,
         unmarked: Unmarked,
     ) -> Result<Mark, Failure> {
-        let terms = &self.terms;
-        session.greet(Greeting { unmarked, terms }).await
+        let config = &self.config;
+        session
+            .handshake(HandshakeRequest { unmarked, config })
+            .await
     }
 
-    /// Logs another client's differing `terms`. Nobody knows which side is wrong, so both go on.
-    pub(super) fn compare_terms(&self, terms: String) {
-        let mut reported = lock(&self.reported_terms);
-        if terms != self.terms && reported.as_ref() != Some(&terms) {
+    /// Logs another client's differing `config`. Nobody knows which side is wrong, so both go on.
+    pub(super) fn compare_config(&self, config: String) {
+        let mut reported = lock(&self.reported_config);
+        if config != self.config && reported.as_ref() != Some(&config) {
             tracing::error!(
-                own = self.terms,
-                other = terms,
+                own = self.config,
+                other = config,
                 "another client uses different nodes or a different max_ttl: locks may be \
                  held twice"
             );
-            *reported = Some(terms);
+            *reported = Some(config);
         }
     }
 

@@ -13,8 +13,7 @@ use super::{
     voter::{Exclusion, Voter},
 };
 use crate::backend::{
-    Failure,
-    hedge::Context,
+    CallContext, Failure,
     node::{Notify, Session},
 };
 
@@ -90,6 +89,7 @@ fn targets(nodes: &Nodes, skipped: Set) -> (Vec<Voter>, Vec<Option<Arc<dyn Sessi
 
 /// Releases everywhere, and answers as soon as enough nodes have.
 pub(super) async fn run(
+    cx: &CallContext,
     nodes: &Arc<Nodes>,
     name: &Name,
     owner: &Owner,
@@ -97,7 +97,7 @@ pub(super) async fn run(
     let origin = nodes.leases.remove(owner);
     let (voters, sessions) = targets(nodes, origin.skipped);
     // A repeat defers nothing: if that passed the original, a missing key would look like a loss.
-    let is_repeat = Context::current().is_repeat;
+    let is_repeat = cx.is_repeat();
     for at in Set::all(nodes.size).without(origin.skipped).iter() {
         if sessions[at].is_none() && !is_repeat {
             nodes.defer_release(at, name, owner);

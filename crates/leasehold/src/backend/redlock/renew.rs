@@ -199,18 +199,18 @@ impl Poll {
     async fn finish(mut self) {
         // A task for each node, so that a slow one delays no other.
         let mut writes = JoinSet::new();
-        self.replant(&mut writes);
+        self.restore(&mut writes);
         while let Some((at, answers)) = self.answers.next().await {
             self.take_in(at, answers);
-            self.replant(&mut writes);
+            self.restore(&mut writes);
         }
         while writes.join_next().await.is_some() {}
     }
 
-    fn replant(&mut self, writes: &mut JoinSet<()>) {
+    fn restore(&mut self, writes: &mut JoinSet<()>) {
         let mut lacking = vec![Vec::new(); self.voters.len()];
         for (extension, claim) in self.extensions.iter_mut().zip(&*self.claims) {
-            for at in extension.replant().iter() {
+            for at in extension.restore().iter() {
                 lacking[at].push(claim.clone());
             }
         }

@@ -12,10 +12,7 @@ use leasehold_core::Instant;
 
 use super::{nodes::Nodes, voter::Voter};
 use crate::{
-    backend::{
-        hedge,
-        node::{Reply, Session},
-    },
+    backend::{BoxFuture, hedge, node::Session},
     clock::Clock,
     task::spawn_on,
 };
@@ -26,7 +23,7 @@ use crate::{
 /// Requests that are in flight when it is dropped finish in the background.
 pub(super) struct Round<T: Send + 'static> {
     nodes: Arc<Nodes>,
-    in_flight: Vec<(usize, Reply<'static, T>)>,
+    in_flight: Vec<(usize, BoxFuture<'static, T>)>,
     replies: VecDeque<(usize, T)>,
     cancels_on_drop: bool,
 }
@@ -55,7 +52,7 @@ impl<T: Send + 'static> Round<T> {
         F: Future<Output = T> + Send + 'static,
     {
         let now = nodes.settings.clock.now();
-        let mut in_flight: Vec<(usize, Reply<'static, T>)> = Vec::new();
+        let mut in_flight: Vec<(usize, BoxFuture<'static, T>)> = Vec::new();
         for (at, session) in sessions.into_iter().enumerate() {
             let Some(session) = session else { continue };
             nodes.members[at].state().request_sent(now);
@@ -155,7 +152,7 @@ impl<T: Send + 'static> Drop for Round<T> {
 /// It counts in steps, and a pause of the process takes only one of them. A single timer would
 /// expire before the replies that arrived during the pause are read.
 pub(super) struct Timeout<'a> {
-    timer: Reply<'a, ()>,
+    timer: BoxFuture<'a, ()>,
     is_over: bool,
     clock: &'a Clock,
     began: Instant,

@@ -13,7 +13,7 @@ use super::{
     nodes::Nodes,
     state::lock,
 };
-use crate::backend::{Cursor, Failure, ScanStep, node::Session};
+use crate::backend::{CallContext, Cursor, Failure, ScanStep, node::Session};
 
 #[derive(Clone)]
 enum Progress {
@@ -33,25 +33,31 @@ struct Position {
 }
 
 pub(super) async fn step(
+    cx: &CallContext,
     nodes: &Arc<Nodes>,
     prefix: &str,
     cursor: Option<&Cursor>,
 ) -> Result<ScanStep, Failure> {
     if let Some(cursor) = cursor {
-        return advance(nodes, prefix, cursor.position()?).await;
+        return advance(cx, nodes, prefix, cursor.position()?).await;
     }
-    let sessions = inspect::connected(nodes).await;
+    let sessions = inspect::connected(cx, nodes).await;
     let start = Position {
         progress: vec![Progress::Start; sessions.len()],
         sessions,
         seen: Arc::default(),
         latest: Arc::default(),
     };
-    advance(nodes, prefix, &start).await
+    advance(cx, nodes, prefix, &start).await
 }
 
-async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<ScanStep, Failure> {
-    let found = inspect::ask_among(nodes, from.sessions.clone(), |at, session| {
+async fn advance(
+    cx: &CallContext,
+    nodes: &Arc<Nodes>,
+    prefix: &str,
+    from: &Position,
+) -> Result<ScanStep, Failure> {
+    let found = inspect::ask_among(cx, nodes, from.sessions.clone(), |at, session| {
         let (prefix, progress) = (prefix.to_owned(), from.progress[at].clone());
         async move {
             match progress {
@@ -76,7 +82,7 @@ async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<Sc
     };
     let mut entries = Vec::new();
     if !latest.is_empty() {
-        let statuses = inspect::ask_among(nodes, sessions.clone(), |_, session| {
+        let statuses = inspect::ask_among(cx, nodes, sessions.clone(), |_, session| {
             let names = Arc::clone(&latest);
             async move { session.statuses(&names).await }
         });

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Nodes {
-    /// Waits until a majority has been greeted, and rejects a list of nodes that can never work. The
+    /// Waits until a majority has had a handshake, and rejects a list of nodes that can never work. The
     /// other nodes get a fifth of that time more, because a lock is safer on all of them.
     pub(super) async fn await_quorum(&self) -> Result<(), Failure> {
         let clock = &self.settings.clock;
@@ -34,9 +34,10 @@ impl Nodes {
                         .with_hint(hint.unwrap_or("list standalone servers, each once")));
                 }
             }
-            let is_greeted = |voter: &&Voter| matches!(voter, Ok(_) | Err(Exclusion::Restarted(_)));
+            let has_answered =
+                |voter: &&Voter| matches!(voter, Ok(_) | Err(Exclusion::Restarted(_)));
             let now = clock.now();
-            if voters.iter().filter(is_greeted).count() >= self.size.majority() {
+            if voters.iter().filter(has_answered).count() >= self.size.majority() {
                 let enough = *enough.get_or_insert(now.after((now - began) / 5));
                 if now >= enough || !any_connecting(&voters) {
                     return Ok(());

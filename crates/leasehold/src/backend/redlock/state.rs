@@ -47,7 +47,7 @@ pub(super) enum Connection {
     Ready(Handshake),
 }
 
-/// A session, and what its last greeting found.
+/// A session, and what its last handshake found.
 #[derive(Clone, Debug)]
 pub(super) struct Handshake {
     pub(super) session: Arc<dyn Session>,

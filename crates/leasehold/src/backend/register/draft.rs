@@ -17,9 +17,7 @@ use super::{
     wire,
 };
 use crate::backend::{
-    Attempt, Failure, Grant, Name, Request,
-    common::wire::Notification,
-    hedge::{self, Context},
+    Attempt, CallContext, Failure, Grant, Name, Request, common::wire::Notification, hedge,
 };
 
 /// A draft as the register takes it.
@@ -71,15 +69,16 @@ impl<R: Register> Shared<R> {
     /// The value of `name`, and its age by the store's clock. With `opens`, it is for a grant.
     pub(super) async fn read(
         &self,
+        cx: &CallContext,
         name: &Name,
         opens: bool,
     ) -> Result<(Known<R::Version>, Option<Duration>), Failure> {
         let expected = self.history.position(name, self.now());
-        let found = self.fetch(&self.key(name), opens).await?;
+        let found = self.fetch(cx, &self.key(name), opens).await?;
         let age = found.as_ref().and_then(|it| it.age);
         let mut known = self.parse(found)?;
         // Only an acquisition creates a value.
-        if self.register.keeps_free_values() && (opens || known.version.is_some()) {
+        if self.properties.keeps_free_values && (opens || known.version.is_some()) {
             self.history
                 .check(name, expected, &mut known, &self.clocks());
         }
@@ -88,7 +87,7 @@ impl<R: Register> Shared<R> {
 
     /// The greatest token that no new holder of `known` may get.
     pub(super) fn base(&self, known: &Known<R::Version>) -> u64 {
-        let may_be_restored = self.register.keeps_free_values();
+        let may_be_restored = self.properties.keeps_free_values;
         let stale = may_be_restored.then(|| stale_token(known));
         self.register.base().max(stale.flatten().unwrap_or(0))
     }
@@ -96,7 +95,7 @@ impl<R: Register> Shared<R> {
     /// In a grace period, the rules for `commands` on a value that has been read.
     pub(super) fn grace(&self, commands: &[Command]) -> Option<Grace> {
         let lease_of = |owner: &_, is_release| {
-            let (_, lease) = self.activity.as_ref()?.reclaim(owner, is_release)?;
+            let (_, lease) = self.clients.reclaim(owner, is_release)?;
             Some(lease)
         };
         (self.register.grace_period()?).at(self.clock.now(), commands, lease_of)
@@ -105,26 +104,28 @@ impl<R: Register> Shared<R> {
     /// Reads `key`, and repeats the read while it is overdue.
     pub(super) async fn fetch(
         &self,
+        cx: &CallContext,
         key: &str,
         opens: bool,
     ) -> Result<Option<Found<R::Version>>, Failure> {
-        let read = || async move {
+        let repeat = &cx.repeated();
+        let read = |cx| async move {
             let sent = self.clock.now();
             let found = match opens {
-                true => self.register.open(key).await?,
-                false => self.register.read(key).await?,
+                true => self.register.open(cx, key).await?,
+                false => self.register.read(cx, key).await?,
             };
             self.latency.record(self.clock.now() - sent);
             self.read_latency.record(self.clock.now() - sent);
             Ok(found)
         };
-        let (context, first) = (Context::current(), Box::pin(read()));
-        if context.is_rare_repeat() {
-            let probed = hedge::probed(&self.clock, &self.probe_turn, first, read);
+        let first = Box::pin(read(cx));
+        if hedge::is_rare_repeat(cx) {
+            let probed = hedge::probed(&self.clock, &self.probe_turn, first, || read(cx));
             return Box::pin(probed).await;
         }
         // The driver repeats these calls as a whole.
-        if context.is_repeat || context.lifetime.is_some() {
+        if cx.is_repeat() || cx.lifetime().is_some() {
             return first.await;
         }
         // A server that delays writes may still answer reads at once.
@@ -132,7 +133,7 @@ impl<R: Register> Shared<R> {
             Duration::ZERO => self.latency.get(),
             last => last.min(self.latency.get()),
         };
-        hedge::backed_up(&self.clock, latency, first, read).await
+        hedge::backed_up(&self.clock, latency, first, || read(repeat)).await
     }
 
     /// What the register has answered, as a value.
@@ -146,7 +147,7 @@ impl<R: Register> Shared<R> {
         let value = match &*found.text {
             "" => Value::default(),
             text => wire::parse(text).ok_or_else(|| {
-                let store = self.register.name();
+                let store = self.properties.name;
                 let message = format!("the value under this name in {store} is not a lock");
                 Failure::invalid(message)
             })?,
@@ -184,8 +185,8 @@ impl<R: Register> Shared<R> {
             last_latency: self.latency.last(),
             write_latency: self.write_latency.get().max(self.latency.get()),
             waiters_poll: self.silence.is_there(),
-            can_claim: self.register.can_claim(),
-            max_value_bytes: self.register.max_value_bytes(),
+            can_claim: self.properties.can_claim,
+            max_value_bytes: self.properties.max_value_bytes,
         }
     }
 
@@ -234,7 +235,7 @@ impl<R: Register> Shared<R> {
         for command in commands {
             if let Command::Acquire(Request { owner, wait, .. }) = command
                 && wait.is_some_and(|it| it.seq > 0)
-                && self.register.tells()
+                && self.properties.notifies
                 && let Some(member) = draft.before.members.iter().find(|it| it.owner == *owner)
                 && now - member.granted > LATE
             {

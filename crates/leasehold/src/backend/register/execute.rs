@@ -16,7 +16,7 @@ use super::{
     unwind::catch_panic,
     wire,
 };
-use crate::backend::{Cause, Event, Failure, Name, Sent, common::listeners::event};
+use crate::backend::{CallContext, Cause, Event, Failure, Name, Sent, common::listeners::event};
 
 /// Where a round has stopped without a failure.
 pub(super) enum Outcome {
@@ -29,21 +29,25 @@ impl<R: Register> Shared<R> {
     /// Runs `round` from its start, or from the step at which it has `resumed`.
     pub(super) async fn execute(
         &self,
+        cx: &CallContext,
         name: &Name,
         round: &mut Round<R::Version>,
         resumed: Option<Step<R::Version>>,
     ) -> Result<Outcome, Failure> {
-        self.perform(name, round, resumed).await.map_err(|failure| {
-            let maybe_sent = failure.sent() == Sent::Maybe;
-            match self.names.at(name, |it| round.failed(it, maybe_sent)) {
-                true => failure.maybe_sent(),
-                false => failure,
-            }
-        })
+        self.perform(cx, name, round, resumed)
+            .await
+            .map_err(|failure| {
+                let maybe_sent = failure.sent() == Sent::Maybe;
+                match self.names.at(name, |it| round.failed(it, maybe_sent)) {
+                    true => failure.maybe_sent(),
+                    false => failure,
+                }
+            })
     }
 
     async fn perform(
         &self,
+        cx: &CallContext,
         name: &Name,
         round: &mut Round<R::Version>,
         resumed: Option<Step<R::Version>>,
@@ -56,17 +60,17 @@ impl<R: Register> Shared<R> {
         let mut step = resumed.unwrap_or_else(begin);
         loop {
             step = match step {
-                Step::Claim(deadline) => self.claim(name, round, deadline).await?,
+                Step::Claim(deadline) => self.claim(cx, name, round, deadline).await?,
                 Step::Read { at, opens } => {
                     if let Some(at) = at {
                         self.clock.sleep_until(at).await;
                     }
-                    let (mut known, _) = self.read(name, opens).await?;
+                    let (mut known, _) = self.read(cx, name, opens).await?;
                     // Only the read has shown whether there is a grace period.
                     if known.version.is_none()
                         && self.grace(&round.commands).is_some_and(|it| it.reclaims())
                     {
-                        (known, _) = Box::pin(self.read(name, true)).await?;
+                        (known, _) = Box::pin(self.read(cx, name, true)).await?;
                     }
                     self.names.at(name, |it| round.read(it, known))
                 }
@@ -83,8 +87,8 @@ impl<R: Register> Shared<R> {
                     let is_hinted = round.source() == Source::Hinted;
                     let hinted = hint_text.as_deref().filter(|_| is_hinted);
                     let (written, winner) = match round.is_repeat() {
-                        true => (self.register.write(&[encoded.change()]).await?, None),
-                        false => self.write(from_ref(&encoded), hinted, opens).await?,
+                        true => (self.register.write(cx, &[encoded.change()]).await?, None),
+                        false => self.write(cx, from_ref(&encoded), hinted, opens).await?,
                     };
                     if written != Written::Changed {
                         self.announce(&encoded);
@@ -108,6 +112,7 @@ impl<R: Register> Shared<R> {
 
     async fn claim(
         &self,
+        cx: &CallContext,
         name: &Name,
         round: &mut Round<R::Version>,
         deadline: Instant,
@@ -121,7 +126,7 @@ impl<R: Register> Shared<R> {
             deadline,
         };
         let sent = self.clock.now();
-        match self.register.claim(claim).await? {
+        match self.register.claim(cx, claim).await? {
             Claimed::Granted { version, token } => {
                 let draft = round.claim(token, clocks);
                 self.names.at(name, |it| it.claimed(&draft, version));
@@ -138,6 +143,7 @@ impl<R: Register> Shared<R> {
     /// Writes all drafts or none, and records that. `hinted` and `opens` are those of a [`Swap`].
     pub(super) async fn write(
         &self,
+        cx: &CallContext,
         drafts: &[Encoded<R::Version>],
         hinted: Option<&str>,
         opens: bool,
@@ -147,16 +153,19 @@ impl<R: Register> Shared<R> {
             match drafts {
                 [only] if hinted.is_some() || only.is_contended() => {
                     let change = only.change();
-                    Box::pin(self.register.swap(Swap {
-                        change,
-                        hinted,
-                        opens,
-                    }))
+                    Box::pin(self.register.swap(
+                        cx,
+                        Swap {
+                            change,
+                            hinted,
+                            opens,
+                        },
+                    ))
                     .await
                 }
                 _ => {
                     let changes: Vec<_> = drafts.iter().map(Encoded::change).collect();
-                    Ok((self.register.write(&changes).await?, None))
+                    Ok((self.register.write(cx, &changes).await?, None))
                 }
             }
         });
@@ -169,7 +178,7 @@ impl<R: Register> Shared<R> {
             self.latency.record(self.clock.now() - sent);
             self.write_latency.record(self.clock.now() - sent);
             for (Encoded { name, next, .. }, version) in drafts.iter().zip(versions) {
-                let forget = self.register.can_forget_holds() && self.only_own_holds(&next.entry);
+                let forget = self.properties.can_forget_holds && self.only_own_holds(&next.entry);
                 (self.names).at(name, |it| it.wrote(next, version.clone(), forget));
             }
         }
@@ -185,7 +194,7 @@ impl<R: Register> Shared<R> {
     /// Records a draft that was written, and notifies this process's clients.
     pub(super) fn announce(&self, draft: &Encoded<R::Version>) {
         let Encoded { name, next, .. } = draft;
-        if self.register.keeps_free_values() {
+        if self.properties.keeps_free_values {
             (self.history).record(name, &next.value, Age::default(), self.now());
         }
         for extended in &draft.extended {

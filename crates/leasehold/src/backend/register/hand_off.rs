@@ -93,7 +93,7 @@ impl<R: Register> Shared<R> {
 
     /// Notes how long the holds of `name` last, if its waiters poll in proportion to that.
     pub(super) fn observe_holds(&self, name: &Name, known: &Known<R::Version>) {
-        if self.register.has_cheap_reads() && self.silence.is_there() {
+        if self.properties.has_cheap_reads && self.silence.is_there() {
             let (now, is_own) = (self.now(), |it: &Owner| self.listeners.knows(it));
             (self.names).at(name, |it| it.holds.observe(known, now, is_own));
         }
@@ -101,7 +101,7 @@ impl<R: Register> Shared<R> {
 
     /// How long the waiter at `place` sleeps at most, if it gets no notifications.
     pub(super) fn poll_interval(&self, name: &Name, place: u32) -> Duration {
-        let (usual, latency) = (self.register.pace().look_every, self.latency.get());
+        let (usual, latency) = (self.properties.pace.look_every, self.latency.get());
         let interval = (self.names).known(name, |it| it.holds.poll_interval(place, latency));
         interval.flatten().map_or(usual, |it| it.min(usual))
     }
@@ -111,7 +111,7 @@ impl<R: Register> Shared<R> {
     pub(super) fn next_up(&self, draft: &Draft<R::Version>) -> Vec<ClientId> {
         let hands_off =
             (draft.notices.iter()).any(|it| matches!(it.kind, NoticeKind::Granted { .. }));
-        if !hands_off || !self.register.polls() {
+        if !hands_off || !self.properties.polls {
             return Vec::new();
         }
         let (now, holders) = (self.now(), &draft.entry.members);

@@ -14,10 +14,7 @@ use leasehold_core::Instant;
 
 pub(crate) use self::dial::{Dials, Limited};
 use crate::{
-    backend::{
-        common::net,
-        hedge::{self, Context},
-    },
+    backend::{common::net, hedge},
     clock::Clock,
 };
 
@@ -100,7 +97,8 @@ impl Pools {
 
     pub(crate) fn checkout<'a>(&'a self, on_retired: &'a (dyn Fn() + Sync)) -> Checkout<'a> {
         let (mut state, now) = (self.lock(), self.clock.now());
-        let is_repeat = Context::current().is_repeat;
+        let request = dial::Request::current();
+        let is_repeat = request.as_ref().is_some_and(|it| it.cx.is_repeat());
         let is_fresh = |it: &Pool| now - it.answered.unwrap_or(it.created) < recent();
         if is_repeat && !state.spare.as_ref().is_some_and(is_fresh) {
             state.spare = self.new_pool();
@@ -109,7 +107,7 @@ impl Pools {
         Checkout {
             client: Arc::clone(&spare.unwrap_or(&state.usual).client),
             pools: self,
-            request: dial::Request::current(),
+            request,
             is_spare: spare.is_some(),
             unanswered_since: Some(now),
             on_retired,

@@ -2,12 +2,14 @@
 
 use std::{fmt, future::Future, time::Duration};
 
-use leasehold_core::{Instant, Ttl, register::GracePeriod};
+use leasehold_core::{Instant, register::GracePeriod};
 
-use super::listener::Listener;
-use crate::backend::{Capabilities, ClientId, Cursor, Failure, Finding};
+use super::{listener::Listener, properties::Properties};
+use crate::backend::{CallContext, ClientId, Cursor, Failure, Finding};
 
 /// A store that replaces a value on condition that it is still the one that was read.
+///
+/// Calls for one key that wait together share a write, whose context is that of the most urgent one.
 ///
 /// # Cancellation
 ///
@@ -17,8 +19,8 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// What a value is compared by: a revision, an `ETag`, a row's version.
     type Version: Clone + fmt::Debug + PartialEq + Send + Sync + 'static;
 
-    /// The store's name in documents and errors, for example `postgres`.
-    fn name(&self) -> &'static str;
+    /// What it can do, and its limits. They are read once, when the store is opened.
+    fn properties(&self) -> Properties;
 
     /// Reads the value of `key`; `None` when there is none.
     ///
@@ -26,6 +28,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// - answers what was written last, never what a cache or a replica still has
     fn read(
         &self,
+        cx: &CallContext,
         key: &str,
     ) -> impl Future<Output = Result<Option<Found<Self::Version>>, Failure>> + Send;
 
@@ -35,18 +38,14 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// there is none: [`Found::floor`] counts only if it was read after the value was there.
     fn open(
         &self,
+        cx: &CallContext,
         key: &str,
     ) -> impl Future<Output = Result<Option<Found<Self::Version>>, Failure>> + Send {
-        self.read(key)
-    }
-
-    /// Whether [`claim`](Self::claim) can grant, which saves a round trip for a free name.
-    fn can_claim(&self) -> bool {
-        false
+        self.read(cx, key)
     }
 
     /// Creates the value of a key that has none, with a fencing token that the store chooses.
-    /// Otherwise answers as [`open`](Self::open).
+    /// Otherwise answers as [`open`](Self::open). Requires [`Properties::can_claim`].
     ///
     /// Behaviour:
     /// - sent once, and as durable as a [`write`](Self::write)
@@ -54,9 +53,10 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// - an `open` that is sent after the claim's deadline sees its grant, or there never is one
     fn claim(
         &self,
+        cx: &CallContext,
         claim: Claim<'_>,
     ) -> impl Future<Output = Result<Claimed<Self::Version>, Failure>> + Send {
-        async move { self.open(claim.key).await.map(Claimed::Found) }
+        async move { self.open(cx, claim.key).await.map(Claimed::Found) }
     }
 
     /// Makes all of these changes or none.
@@ -70,6 +70,7 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// - afterwards each change's `notifications` are told to those who [`listen`](Self::listen)
     fn write(
         &self,
+        cx: &CallContext,
         changes: &[Change<'_, Self::Version>],
     ) -> impl Future<Output = Result<Written<Self::Version>, Failure>> + Send;
 
@@ -78,9 +79,10 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn swap(
         &self,
+        cx: &CallContext,
         swap: Swap<'_, Self::Version>,
     ) -> impl Future<Output = Result<Swapped<Self::Version>, Failure>> + Send {
-        async move { Ok((self.write(&[swap.change]).await?, None)) }
+        async move { Ok((self.write(cx, &[swap.change]).await?, None)) }
     }
 
     /// Takes the value of `key` that came with the notification of a hand-off. Anybody may have
@@ -106,32 +108,10 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Whether the value of a free name stays for at least ten minutes. Clients then detect that
-    /// another program has deleted or restored a value, and wait for the holders that they have seen.
-    fn keeps_free_values(&self) -> bool {
-        false
-    }
-
-    /// The size of the largest value that can be written. A name is busy for new holders and
-    /// waiters once its value has about half of that.
-    fn max_value_bytes(&self) -> usize {
-        4 << 20
-    }
-
-    /// How many requests can be in flight before the next has to wait for one of them.
-    #[doc(hidden)]
-    fn max_in_flight(&self) -> usize {
-        1 << 20
-    }
-
-    /// Whether [`write`](Self::write) takes more than one change.
-    fn writes_several(&self) -> bool {
-        false
-    }
-
     /// One step of a pass over the keys that begin with `prefix`: some hundred at most, in any order.
     fn scan(
         &self,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> impl Future<Output = Result<ScannedKeys<Self::Version>, Failure>> + Send;
@@ -141,52 +121,26 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// also returns the last of those, unless that was all.
     fn stale_keys(
         &self,
+        cx: &CallContext,
         range: &SweepRange,
     ) -> impl Future<Output = Result<(Vec<String>, Option<String>), Failure>> + Send {
-        let _ = range;
+        let _ = (cx, range);
         async { Ok((Vec::new(), None)) }
     }
 
     /// Removes the values that have been free for long, unless [`stale_keys`](Self::stale_keys) does.
-    #[doc(hidden)]
-    fn purge(&self) -> impl Future<Output = Result<(), Failure>> + Send {
+    fn purge(&self, cx: &CallContext) -> impl Future<Output = Result<(), Failure>> + Send {
+        let _ = cx;
         async { Ok(()) }
     }
 
-    /// Whether a client may forget its own minimum holds. That needs ages that are precise to a round
-    /// trip, and a [`stale_keys`](Self::stale_keys) that finds expired holds.
-    #[doc(hidden)]
-    fn can_forget_holds(&self) -> bool {
-        false
-    }
-
     /// What can cost a lock, by what the store says of itself.
-    fn diagnose(&self) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
+    fn diagnose(
+        &self,
+        cx: &CallContext,
+    ) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
+        let _ = cx;
         async { Ok(Vec::new()) }
-    }
-
-    /// How often clients ask for something, where each request has its price.
-    fn pace(&self) -> Pace {
-        Pace::default()
-    }
-
-    /// Whether the `notifications` of a [`write`](Self::write) reach those who [`listen`](Self::listen).
-    /// Otherwise waiters look by themselves, as often as [`pace`](Self::pace) says.
-    fn tells(&self) -> bool {
-        false
-    }
-
-    /// Whether listeners poll for their notifications, and so want to know when their turn is near.
-    #[doc(hidden)]
-    fn polls(&self) -> bool {
-        false
-    }
-
-    /// Whether a waiter without notifications may read more often than its [`pace`](Self::pace)
-    /// says, while holds are brief.
-    #[doc(hidden)]
-    fn has_cheap_reads(&self) -> bool {
-        false
     }
 
     /// From now on, passes on to `listener` what writes tell `client`.
@@ -199,32 +153,6 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
 
 /// Keys, each with its current value if that needs no read, and where their scan continues.
 pub type ScannedKeys<V> = (Vec<(String, Option<Found<V>>)>, Option<Cursor>);
-
-/// How often clients ask for something.
-#[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs)] // a register fills in every field
-pub struct Pace {
-    /// How long a waiter that nobody can tell anything lets pass before it looks again.
-    pub look_every: Duration,
-    /// For how long at least a waiter counts as alive that is not heard from: a heartbeat is a
-    /// write. One that has died costs those behind it no more for that than nine seconds.
-    pub patience: Duration,
-    /// The TTL of locks that ask for none of their own.
-    pub ttl: Ttl,
-    /// After how many milliseconds those who watch all locks may list them again.
-    pub watch_every_ms: u32,
-}
-
-impl Default for Pace {
-    fn default() -> Self {
-        Self {
-            look_every: Duration::from_millis(100),
-            patience: Duration::ZERO,
-            ttl: Ttl::DEFAULT,
-            watch_every_ms: Capabilities::new("").watch_every_ms,
-        }
-    }
-}
 
 /// The value of a key.
 #[derive(Clone, Debug)]

@@ -9,7 +9,9 @@ use super::{
     store::{Shared, closed},
 };
 use crate::{
-    backend::{Cursor, Failure, Name, ScanStep, Status, common::warnings::is_reserved},
+    backend::{
+        CallContext, Cursor, Failure, Name, ScanStep, Status, common::warnings::is_reserved,
+    },
     error::ErrorKind,
     task::spawn_on,
 };
@@ -20,11 +22,12 @@ const AT_A_TIME: usize = 64;
 impl<R: Register> Shared<R> {
     pub(super) async fn scan_step(
         self: &Arc<Self>,
+        cx: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScanStep, Failure> {
         let prefix = format!("{}{prefix}", self.prefix);
-        let (keys, next) = self.register.scan(&prefix, cursor).await?;
+        let (keys, next) = self.register.scan(cx, &prefix, cursor).await?;
         let count = keys.len();
         let mut step = ScanStep::new(self.in_use(keys).await?, next);
         step.free = count - step.entries.len();
@@ -52,7 +55,12 @@ impl<R: Register> Shared<R> {
             entries.extend(listed(&name, status)?);
         }
         for names in unread.chunks(AT_A_TIME) {
-            let read = |name: &Name| spawn_on(&self.runtime, Arc::clone(self).status(name.clone()));
+            let read = |name: &Name| {
+                spawn_on(
+                    &self.runtime,
+                    Arc::clone(self).status(CallContext::NORMAL.clone(), name.clone()),
+                )
+            };
             for (name, read) in names.iter().zip(Vec::from_iter(names.iter().map(read))) {
                 entries.extend(listed(name, read.await.unwrap_or_else(|_| Err(closed())))?);
             }

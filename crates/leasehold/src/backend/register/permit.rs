@@ -1,24 +1,21 @@
 //! The permit that a round of first attempts holds until it first pauses.
 //!
-//! It is task-local, because a register can pause too, within one of its calls.
+//! The round's context refers to it, because a register can pause too, within one of its calls.
 
-use std::cell::Cell;
+use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::OwnedSemaphorePermit;
 
-tokio::task_local! {
-    static PERMIT: Cell<Option<OwnedSemaphorePermit>>;
-}
+#[derive(Debug)]
+pub(crate) struct Permit(Mutex<Option<OwnedSemaphorePermit>>);
 
-/// Keeps `permit` until `round` ends or [gives it back](give_back).
-pub(super) fn holding<F: Future>(
-    permit: Option<OwnedSemaphorePermit>,
-    round: F,
-) -> impl Future<Output = F::Output> {
-    PERMIT.scope(Cell::new(permit), round)
-}
+impl Permit {
+    pub(super) const fn new(permit: Option<OwnedSemaphorePermit>) -> Self {
+        Self(Mutex::new(permit))
+    }
 
-/// Lets another name's first attempts go ahead, if the current round holds a permit.
-pub(crate) fn give_back() {
-    let _ = PERMIT.try_with(Cell::take);
+    /// Lets another name's first attempts go ahead.
+    pub(crate) fn give_back(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
 }

@@ -1,10 +1,10 @@
-//! The store over a register, as the driver sees it.
+//! The store over a register, and the state that its calls share.
 
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
-    register::{Answer, Command, Everyone, Known},
+    register::{Everyone, Known},
     round::NameState,
 };
 use tokio::{
@@ -17,18 +17,16 @@ use super::{
     interface::Register,
     listener::{Listener, Silence},
     overflow::Overflow,
+    properties::Properties,
     queue::Names,
-    renew::renewed,
     rollback::History,
     sweep,
     unwind::catch_panic,
 };
 use crate::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        HandOff, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Reply,
-        Request, ScanStep, Status,
-        common::{listeners::Listeners, setters::setters},
+        CallContext, ClientId, Failure, Name, Status,
+        common::{activity::Activity, clients::Clients, listeners::Listeners, setters::setters},
         hedge::Latency,
     },
     clock::Clock,
@@ -57,6 +55,7 @@ pub struct Settings {
 #[derive(Debug)]
 pub(super) struct Shared<R: Register> {
     pub(super) register: R,
+    pub(super) properties: Properties,
     pub(super) prefix: Arc<str>,
     pub(super) clock: Clock,
     /// What the boot clock and the wall clock showed when this store was opened.
@@ -79,6 +78,8 @@ pub(super) struct Shared<R: Register> {
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
+    pub(super) clients: Clients,
+    /// Only the built-in registers have an idle timer.
     pub(super) activity: Option<Activity>,
 }
 
@@ -154,16 +155,19 @@ impl<R: Register> RegisterStore<R> {
         let unknown = || format!("{:016x}", random.bits());
         let wall = Instant::from_nanos(clock.wall_micros().saturating_mul(1000));
         let listeners = Arc::default();
+        let properties = register.properties();
         let shared = Arc::new(Shared {
             silence: Arc::new(Silence::new(
-                register.name(),
+                properties.name,
                 acknowledged.unwrap_or_default(),
             )),
             activity,
             // Each occupies a connection, and other names need some too.
-            late_replies: Semaphore::new(register.max_in_flight() / 2),
-            first_attempts: Arc::new(Semaphore::new(register.max_in_flight())),
+            late_replies: Semaphore::new(properties.max_in_flight / 2),
+            first_attempts: Arc::new(Semaphore::new(properties.max_in_flight)),
             register,
+            properties,
+            clients: Clients::default(),
             prefix,
             opened: (clock.now(), wall),
             machine: machine.filter(|it| !it.is_empty()).unwrap_or_else(unknown),
@@ -200,32 +204,6 @@ impl<R: Register> RegisterStore<R> {
         self.shared.purge().await?;
         self.shared.walk().await
     }
-
-    /// Reads share their connections and credentials with renewals.
-    async fn read<T, F>(&self, read: impl FnOnce(Arc<Shared<R>>) -> F + Send) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Failure>> + Send + 'static,
-    {
-        let read: Reply<'static, _> = Box::pin(read(Arc::clone(&self.shared)));
-        match &self.shared.activity {
-            Some(activity) => activity.off_caller(read).await,
-            None => read.await,
-        }
-    }
-
-    async fn run(&self, name: &Name, command: Command) -> Result<Answer, Failure> {
-        let answer = self.shared.submit(name, command);
-        answer.await.unwrap_or_else(|_| Err(closed()))
-    }
-
-    async fn change(&self, renewal: &Renewal, command: Command) -> Result<Renewed, Failure> {
-        renewed(self.run(&renewal.name, command).await)
-    }
-
-    async fn find(&self, name: &Name, command: Command) -> Result<bool, Failure> {
-        Ok(self.run(name, command).await? == Answer::Found(true))
-    }
 }
 
 /// The answer to a call whose task the runtime ended.
@@ -242,8 +220,8 @@ impl<R: Register> Shared<R> {
     }
 
     /// Wants to hear what others tell `client`.
-    fn listen(&self, client: &ClientId) {
-        if !self.register.tells() {
+    pub(super) fn listen(&self, client: &ClientId) {
+        if !self.properties.notifies {
             return self.silence.begin();
         }
         let listener = Listener {
@@ -254,8 +232,12 @@ impl<R: Register> Shared<R> {
         self.register.listen(client, listener);
     }
 
-    pub(super) async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
-        let (known, by_store) = catch_panic(self.read(&name, false)).await??;
+    pub(super) async fn status(
+        self: Arc<Self>,
+        cx: CallContext,
+        name: Name,
+    ) -> Result<Status, Failure> {
+        let (known, by_store) = catch_panic(self.read(&cx, &name, false)).await??;
         Ok(self.status_of(&name, &known, by_store))
     }
 
@@ -282,190 +264,5 @@ impl<R: Register> Shared<R> {
                 .before(by_store.unwrap_or_default().saturating_sub(claimed));
         }
         entry.status(name.as_str().into(), now, &mut Everyone)
-    }
-}
-
-impl<R: Register> Backend for RegisterStore<R> {
-    fn capabilities(&self) -> Capabilities {
-        let (tells, pace) = (self.shared.register.tells(), self.shared.register.pace());
-        Capabilities {
-            shared: true,
-            permits: true,
-            fair: true,
-            tickets: true,
-            hand_off: tells,
-            detach: true,
-            min_hold: true,
-            multi_lock: self.shared.register.writes_several(),
-            downgrade: true,
-            notes: true,
-            release_requests: tells,
-            notifies_revocation: tells,
-            networked: true,
-            ttl: pace.ttl,
-            watch_every_ms: pace.watch_every_ms,
-            ..Capabilities::new(self.shared.register.name())
-        }
-    }
-
-    fn attach(&self, client: &ClientId) -> Events {
-        let events = self.shared.listeners.attach(client);
-        self.shared.listen(client);
-        events
-    }
-
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let shared = &self.shared;
-        let pace = shared.register.pace();
-        let mut request = request.clone();
-        if let Some(wait) = &mut request.wait {
-            wait.patience = shared.conditions().patience(wait.patience, pace.patience);
-        }
-        if let Some(parked) = shared.overflow.intercept(&mut request, shared.now()) {
-            return Ok(parked);
-        }
-        let command = Command::Acquire(request.clone());
-        let mut attempt = match self.run(&request.name, command).await? {
-            Answer::Attempt(attempt) => attempt,
-            Answer::InGrace(end) => return Err(Failure::in_grace(end)),
-            _ => return Err(closed()),
-        };
-        shared.overflow.answered(&request, &attempt, shared.now());
-        if let Attempt::Busy(busy) = &mut attempt
-            && busy.is_shed
-        {
-            busy.change_in = busy.change_in.max(pace.look_every);
-        }
-        if let Attempt::Queued(queued) = &mut attempt
-            && shared.silence.is_there()
-        {
-            shared.silence.note_poll();
-            let interval = shared.poll_interval(&request.name, queued.place);
-            queued.change_in = queued.change_in.min(interval);
-            queued.must_poll = true;
-        }
-        Ok(attempt)
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        for adopted in renewals
-            .iter()
-            .filter(|it| !self.shared.listeners.knows(&it.owner))
-        {
-            self.shared.listen(&adopted.owner.client());
-        }
-        match renewals {
-            [only] => vec![self.change(only, Command::Renew(only.clone())).await].into(),
-            _ => self.shared.renew_all(renewals).await,
-        }
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        if min_hold.is_none() {
-            self.shared.history.forget(name, owner);
-        }
-        if self.shared.names.cancel_unsent(name, owner) {
-            return Ok(Released::NotOurs);
-        }
-        let release = Command::Release(owner.clone(), min_hold);
-        let answer = self.shared.submit(name, release);
-        // In this order, those who are woken find the room that the release makes.
-        self.shared.overflow.leave(name, owner);
-        match answer.await.unwrap_or_else(|_| Err(closed()))? {
-            Answer::Released(it) => Ok(it),
-            _ => Err(closed()),
-        }
-    }
-
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.change(renewal, Command::Detach(renewal.clone())).await
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        if !self.shared.register.writes_several() {
-            return Err(Failure::unsupported(
-                "this store cannot acquire several locks atomically",
-            ));
-        }
-        let answer = self.shared.submit_all(requests.to_vec());
-        answer.await.unwrap_or_else(|_| Err(closed()))
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.change(renewal, Command::Downgrade(renewal.clone()))
-            .await
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        let note = note.map(Into::into);
-        self.change(renewal, Command::Annotate(renewal.clone(), note))
-            .await
-    }
-
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.read(|shared| shared.status(name.clone())).await
-    }
-
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        let prefix = prefix.to_owned();
-        let cursor = cursor.cloned();
-        self.read(|shared| async move { shared.scan_step(&prefix, cursor.as_ref()).await })
-            .await
-    }
-
-    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        if !self.shared.register.tells() {
-            return Ok(false);
-        }
-        self.find(name, Command::Ask(observed.into())).await
-    }
-
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.find(name, Command::Force(observed.into())).await
-    }
-
-    async fn ping(&self) -> Result<(), Failure> {
-        self.read(|shared| async move { shared.fetch("~ping", false).await.map(drop) })
-            .await
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        let mut findings = self.shared.register.diagnose().await?;
-        findings.extend(self.shared.silence.finding());
-        Ok(findings)
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.shared.clock.clone())
-    }
-
-    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
-        let overtaken_at = self.shared.names.known(name, |it| it.overtaken_at)??;
-        // A retry takes a pause, a read and a write. After a longer silence, the store is at fault.
-        let is_recent = self.shared.clock.now() - overtaken_at < 2 * self.shared.latency.overdue();
-        is_recent.then(Failure::contended)
-    }
-
-    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
-        let last_read = (self.shared.names).known(&request.name, |it| it.last_read.clone())??;
-        last_read.blocker(request, since, self.shared.now())
-    }
-
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
-        Some(self.shared.waiters.add(owner))
-    }
-
-    fn activities(&self) -> &[Activity] {
-        self.shared.activity.as_slice()
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
     }
 }

@@ -10,7 +10,7 @@ use super::{
     store::Shared,
     unwind::catch_panic,
 };
-use crate::backend::{Failure, Name};
+use crate::backend::{CallContext, Failure, Name};
 
 /// From the end of one pass to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -42,7 +42,7 @@ impl<R: Register> Shared<R> {
     pub(super) async fn purge(self: &Arc<Self>) -> Result<(), Failure> {
         self.history.prune(self.now());
         self.clear(&self.names.expired(self.now())).await;
-        catch_panic(self.register.purge()).await?
+        catch_panic(self.register.purge(CallContext::NORMAL)).await?
     }
 
     /// Walks all keys once, from both ends. From one end alone, it would never catch up with names
@@ -50,7 +50,8 @@ impl<R: Register> Shared<R> {
     pub(super) async fn walk(self: &Arc<Self>) -> Result<(), Failure> {
         let (mut range, mut pause) = (SweepRange::default(), PAUSE.0);
         loop {
-            let (keys, last) = catch_panic(self.register.stale_keys(&range)).await??;
+            let (keys, last) =
+                catch_panic(self.register.stale_keys(CallContext::NORMAL, &range)).await??;
             let own = keys.iter().filter_map(|it| it.strip_prefix(&*self.prefix));
             let names = Vec::from_iter(own.filter_map(|it| Name::new(it).ok()));
             self.clear(&names).await;
@@ -85,7 +86,7 @@ impl<R: Register> Shared<R> {
 
     async fn clear(self: &Arc<Self>, names: &[Name]) {
         // Most connections stay free for renewals.
-        let concurrency = (self.register.max_in_flight() / 4).clamp(1, CONCURRENCY);
+        let concurrency = (self.properties.max_in_flight / 4).clamp(1, CONCURRENCY);
         for some in names.chunks(concurrency) {
             let clear = |name| self.submit(name, Command::EXPIRE);
             for answer in Vec::from_iter(some.iter().map(clear)) {

@@ -10,7 +10,10 @@ use leasehold_core::{Label, Mode, Ttl, Wait};
 
 use super::*;
 use crate::{
-    backend::{Attempt, Backend, ClientId, Cursor, Failure, Name, Owner, Released, Request, Sent},
+    backend::{
+        Attempt, Backend, CallContext, ClientHandle, ClientId, Cursor, Failure, Name, Owner,
+        Released, Request, Sent,
+    },
     clock::Clock,
     random::Random,
 };
@@ -70,11 +73,15 @@ impl State {
 impl Register for Cells {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "cells"
+    fn properties(&self) -> Properties {
+        Properties {
+            can_forget_holds: true,
+            notifies: true,
+            ..Properties::new("cells")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         let panics = std::mem::take(&mut self.0.lock().unwrap().panics);
         assert!(!panics, "a bug in the register");
         let mut state = self.0.lock().unwrap();
@@ -88,7 +95,11 @@ impl Register for Cells {
         Ok(found)
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         let [change] = changes else {
             panic!("one at a time")
         };
@@ -104,6 +115,7 @@ impl Register for Cells {
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
@@ -112,14 +124,6 @@ impl Register for Cells {
         let keys = Vec::from_iter(keys.take(256).map(|it| (format!("{it:09}"), None)));
         let next = keys.last().map(|(key, _)| Cursor::new(key.clone()));
         Ok((keys, next))
-    }
-
-    fn can_forget_holds(&self) -> bool {
-        true
-    }
-
-    fn tells(&self) -> bool {
-        true
     }
 }
 
@@ -147,19 +151,35 @@ fn name() -> Name {
 async fn b05_a_write_that_comes_after_the_withdrawal_is_refused() {
     let cells = Cells::default();
     let store = store(&cells, "a");
-    let held = store.acquire(&request(1)).await.unwrap();
+    let held = store
+        .acquire(CallContext::NORMAL, &request(1))
+        .await
+        .unwrap();
     std::assert_matches!(held, Attempt::Granted(_));
     let mut waits = request(2);
     waits.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
     cells.0.lock().unwrap().keeps = true;
-    let failure = store.acquire(&waits).await.unwrap_err();
+    let failure = store
+        .acquire(CallContext::NORMAL, &waits)
+        .await
+        .unwrap_err();
     assert_eq!(failure.sent(), Sent::Maybe);
     cells.0.lock().unwrap().keeps = false;
-    let withdrawn = store.release(&name(), &waits.owner, None).await.unwrap();
+    let withdrawn = store
+        .release(CallContext::NORMAL, &name(), &waits.owner, None)
+        .await
+        .unwrap();
     assert_eq!(withdrawn, Released::NotOurs);
     let late = cells.0.lock().unwrap().kept.remove(0);
     assert_eq!(cells.0.lock().unwrap().make(late), Written::Changed);
-    assert!(store.inspect(&name()).await.unwrap().waiters.is_empty());
+    assert!(
+        store
+            .inspect(CallContext::NORMAL, &name())
+            .await
+            .unwrap()
+            .waiters
+            .is_empty()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +190,8 @@ async fn renewals_of_one_name_cost_one_write() {
     for number in 0..20 {
         let mut reader = request(number);
         reader.mode = Mode::Read;
-        let Attempt::Granted(grant) = store.acquire(&reader).await.unwrap() else {
+        let Attempt::Granted(grant) = store.acquire(CallContext::NORMAL, &reader).await.unwrap()
+        else {
             panic!("readers hold together")
         };
         renewals.push(super::super::Renewal::new(
@@ -182,7 +203,7 @@ async fn renewals_of_one_name_cost_one_write() {
         ));
     }
     let before = cells.0.lock().unwrap().writes;
-    let renewed = store.renew(&renewals).await.answers;
+    let renewed = store.renew(CallContext::NORMAL, &renewals).await.answers;
     assert!(renewed.iter().all(Result::is_ok), "{renewed:?}");
     assert_eq!(cells.0.lock().unwrap().writes, before + 1);
 }
@@ -197,7 +218,10 @@ async fn what_is_no_lock_is_said_so_and_stays() {
         .unwrap()
         .values
         .insert("x".into(), (1, text.clone()));
-    let failure = store(&cells, "a").acquire(&request(1)).await.unwrap_err();
+    let failure = store(&cells, "a")
+        .acquire(CallContext::NORMAL, &request(1))
+        .await
+        .unwrap_err();
     assert!(!failure.is_transient(), "{failure:?}");
     assert_eq!(cells.0.lock().unwrap().values["x"], (1, text));
 }
@@ -207,8 +231,15 @@ async fn a_panic_fails_its_caller_and_the_name_stays_usable() {
     let cells = Cells::default();
     let store = store(&cells, "a");
     cells.0.lock().unwrap().panics = true;
-    let failure = store.acquire(&request(1)).await.unwrap_err();
-    let again = tokio::time::timeout(Ttl::DEFAULT.get(), store.acquire(&request(2))).await;
+    let failure = store
+        .acquire(CallContext::NORMAL, &request(1))
+        .await
+        .unwrap_err();
+    let again = tokio::time::timeout(
+        Ttl::DEFAULT.get(),
+        store.acquire(CallContext::NORMAL, &request(2)),
+    )
+    .await;
     std::assert_matches!(again, Ok(Ok(Attempt::Granted(_))));
     assert!(
         !failure.is_transient() && failure.sent() == Sent::Maybe,
@@ -224,8 +255,11 @@ async fn with_waiter(cells: &Cells) -> (RegisterStore<Cells>, Request) {
         waits.wait = Some(Wait::new(seq, None, Duration::from_secs(9)));
         waits
     };
-    store.acquire(&request(1)).await.unwrap();
-    store.acquire(&waits(0)).await.unwrap();
+    store
+        .acquire(CallContext::NORMAL, &request(1))
+        .await
+        .unwrap();
+    store.acquire(CallContext::NORMAL, &waits(0)).await.unwrap();
     (store, waits(1))
 }
 
@@ -234,18 +268,24 @@ async fn a_hand_off_takes_its_fencing_token_from_above_the_current_floor() {
     let cells = Cells::default();
     let (store, waits) = with_waiter(&cells).await;
     cells.0.lock().unwrap().floor = 1 << 52;
-    store.release(&name(), &owner(1), None).await.unwrap();
-    let got = store.acquire(&waits).await.unwrap();
+    store
+        .release(CallContext::NORMAL, &name(), &owner(1), None)
+        .await
+        .unwrap();
+    let got = store.acquire(CallContext::NORMAL, &waits).await.unwrap();
     std::assert_matches!(got, Attempt::Granted(it) if it.token.get() > 1 << 52);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_late_waiter_is_no_reason_to_blame_a_pooler() {
     let (store, waits) = with_waiter(&Cells::default()).await;
-    store.release(&name(), &owner(1), None).await.unwrap();
+    store
+        .release(CallContext::NORMAL, &name(), &owner(1), None)
+        .await
+        .unwrap();
     tokio::time::advance(Duration::from_secs(3)).await;
-    store.acquire(&waits).await.unwrap();
-    assert_eq!(store.diagnose().await.unwrap(), []);
+    store.acquire(CallContext::NORMAL, &waits).await.unwrap();
+    assert_eq!(store.diagnose(CallContext::NORMAL).await.unwrap(), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -253,16 +293,19 @@ async fn a_name_is_forgotten_once_only_its_own_minimum_hold_is_left() {
     const HOLD: Duration = Duration::from_secs(60);
     for count in [10, 100] {
         let store = store(&Cells::default(), "a");
-        let _events = store.attach(&ClientId::new(1));
+        let _events = store.attach(ClientHandle::new(ClientId::new(1))).events;
         let acquire = async |at: u32, number| {
             let mut request = request(number);
             (request.name, request.min_hold) = (Name::new(at.to_string()).unwrap(), Some(HOLD));
-            let attempt = store.acquire(&request).await.unwrap();
+            let attempt = store.acquire(CallContext::NORMAL, &request).await.unwrap();
             (request.name, matches!(attempt, Attempt::Granted(_)))
         };
         for at in 0..count {
             let (name, _) = acquire(at, 1).await;
-            store.release(&name, &owner(1), Some(HOLD)).await.unwrap();
+            store
+                .release(CallContext::NORMAL, &name, &owner(1), Some(HOLD))
+                .await
+                .unwrap();
         }
         tokio::task::yield_now().await;
         assert_eq!(store.shared.names.len(), 0);

@@ -12,13 +12,13 @@ use super::{
     draft::Encoded,
     execute::{Outcome, contended},
     interface::{Register, Written},
-    permit,
+    permit::Permit,
     queue::{Caller, Callers, Job, Pause, Worker, is_new_acquire},
     store::{Shared, closed},
     unwind::catch_panic,
 };
 use crate::{
-    backend::{Failure, MultiAttempt, Name, Request, hedge::Context},
+    backend::{CallContext, Failure, MultiAttempt, Name, Priority, Request},
     task::spawn_on,
 };
 
@@ -86,7 +86,9 @@ impl<R: Register> Shared<R> {
             };
             match job {
                 Job::Round(round, callers) => {
-                    permit::holding(permit, self.run(&name, *round, callers)).await;
+                    let permit = Arc::new(Permit::new(permit));
+                    let cx = &CallContext::NORMAL.with_permit(&permit);
+                    self.run(cx, &name, *round, callers).await;
                 }
                 Job::Pause(Pause { begun, over }) => {
                     drop(permit);
@@ -110,10 +112,19 @@ impl<R: Register> Shared<R> {
 
     /// Runs `round` to its end. After each pause, it takes in the calls that have arrived since. It
     /// keeps its permit until the first.
-    async fn run(&self, name: &Name, mut round: Round<R::Version>, mut callers: Callers) {
+    async fn run(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+        mut round: Round<R::Version>,
+        mut callers: Callers,
+    ) {
         let mut resumed = None;
-        while let Some(outcome) = self.advance(name, &mut round, resumed, &mut callers).await {
-            permit::give_back();
+        while let Some(outcome) = self
+            .advance(cx, name, &mut round, resumed, &mut callers)
+            .await
+        {
+            cx.give_back_permit();
             let until = match outcome {
                 Ok(Outcome::Paused(until)) => until,
                 Ok(Outcome::Answered(answers)) => return callers.answer(answers),
@@ -136,17 +147,14 @@ impl<R: Register> Shared<R> {
     /// one that a repeat has passed. Any other goes on without them.
     async fn advance(
         &self,
+        cx: &CallContext,
         name: &Name,
         round: &mut Round<R::Version>,
         resumed: Option<Step<R::Version>>,
         callers: &mut Callers,
     ) -> Option<Result<Outcome, Failure>> {
-        let context = Context {
-            lifetime: longest_renewal(&round.commands),
-            is_new_acquire: round.commands.iter().all(is_new_acquire),
-            ..Context::default()
-        };
-        let renews_since = context.lifetime.map(|_| self.clock.now());
+        let cx = &merged(cx, &round.commands);
+        let renews_since = cx.lifetime().map(|_| self.clock.now());
         let abandoned = async {
             callers.gone().await;
             match renews_since {
@@ -159,7 +167,7 @@ impl<R: Register> Shared<R> {
                 None => pending().await,
             }
         };
-        let changed = context.scope(catch_panic(self.execute(name, round, resumed)));
+        let changed = catch_panic(self.execute(cx, name, round, resumed));
         tokio::select! { biased;
             changed = changed => Some(changed.flatten()),
             () = abandoned => None,
@@ -169,14 +177,10 @@ impl<R: Register> Shared<R> {
     /// Runs the repeats of `name`, each for as long as its callers wait.
     async fn serve_repeats(self: Arc<Self>, name: Name) {
         while let Some((mut round, mut callers)) = self.names.next_repeat(&name) {
-            let context = Context {
-                lifetime: longest_renewal(&round.commands),
-                is_repeat: true,
-                ..Context::default()
-            };
+            let cx = &merged(CallContext::NORMAL, &round.commands).repeated();
             let outcome = tokio::select! { biased;
                 () = callers.gone() => continue,
-                it = catch_panic(context.scope(self.execute(&name, &mut round, None))) => it.flatten(),
+                it = catch_panic(self.execute(cx, &name, &mut round, None)) => it.flatten(),
             };
             match outcome {
                 Ok(Outcome::Answered(answers)) => {
@@ -199,7 +203,7 @@ impl<R: Register> Shared<R> {
         loop {
             let known = self.read_all(requests, opens).await?;
             if let Some(grace) = self.grace(&[]) {
-                return Err(Failure::in_grace(grace.end));
+                return Ok(MultiAttempt::InGrace { until: grace.end });
             }
             let draft = |((request, command), known): ((&Request, _), _)| {
                 let (conditions, clocks) = (self.conditions(), self.clocks());
@@ -221,7 +225,12 @@ impl<R: Register> Shared<R> {
             if !mem::replace(&mut opens, true) && drafts.iter().any(|it| it.next.seen.is_none()) {
                 continue;
             }
-            if self.write(&drafts, None, true).await?.0 != Written::Changed {
+            if self
+                .write(CallContext::NORMAL, &drafts, None, true)
+                .await?
+                .0
+                != Written::Changed
+            {
                 drafts.iter().for_each(|it| self.announce(it));
                 return Ok(MultiAttempt::Granted(grants));
             }
@@ -238,7 +247,8 @@ impl<R: Register> Shared<R> {
     ) -> Result<Vec<Known<R::Version>>, Failure> {
         let spawn = |request: &Request| {
             let (shared, name) = (Arc::clone(self), request.name.clone());
-            let read = async move { catch_panic(shared.read(&name, opens)).await? };
+            let read =
+                async move { catch_panic(shared.read(CallContext::NORMAL, &name, opens)).await? };
             spawn_on(&self.runtime, read)
         };
         let mut known = Vec::new();
@@ -246,5 +256,14 @@ impl<R: Register> Shared<R> {
             known.push(read.await.unwrap_or_else(|_| Err(closed()))?.0);
         }
         Ok(known)
+    }
+}
+
+/// The context of a round that serves all of `commands`, which is that of the most urgent one.
+fn merged(cx: &CallContext, commands: &[Command]) -> CallContext {
+    match longest_renewal(commands) {
+        Some(ttl) => cx.urgent(ttl),
+        None if commands.iter().all(is_new_acquire) => cx.with_priority(Priority::NewAcquire),
+        None => cx.clone(),
     }
 }

@@ -6,7 +6,7 @@ use leasehold_core::Name;
 
 use super::{keys, queue_store::Nodes, read, transport::Transport};
 use crate::backend::{
-    Cursor, Failure,
+    CallContext, Cursor, Failure,
     ordered_queue::{Queue, QueueStore as _},
 };
 
@@ -24,7 +24,9 @@ pub(super) async fn scan(
         None => (nodes.authorized(|| names(nodes, prefix)).await?.into(), 0),
     };
     let to = names.len().min(from + PAGE);
-    let queues = nodes.read(&names[from..to], true).await?;
+    let queues = nodes
+        .read(CallContext::NORMAL, &names[from..to], true)
+        .await?;
     let next = (to < names.len()).then(|| Cursor::new((names, to)));
     Ok((queues, next))
 }

@@ -33,10 +33,13 @@ use self::{
     session::{Change, Sessions},
 };
 use super::{
-    Activity, Backend, Capabilities, Event, Failure, Finding,
+    Backend, Capabilities, Event, Failure, Finding,
     ordered_queue::{self, OrderedQueue},
 };
-use crate::{backend, task::spawn};
+use crate::{
+    backend::{self, Attachment, BoxFuture, CallContext, ClientHandle},
+    task::spawn,
+};
 
 mod config;
 mod failure;
@@ -129,24 +132,26 @@ impl Backend for ZooKeeper {
         capabilities()
     }
 
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let sessions = Arc::downgrade(&self.ordered.store.sessions);
+        self.ordered
+            .attach(client)
+            .with_session_timeout(move || sessions.upgrade()?.timeout())
+    }
+
     ordered_queue::delegate!();
 
-    async fn ping(&self) -> Result<(), Failure> {
-        let nodes = &self.ordered.store;
-        let session = nodes.sessions.current().await?;
-        let answer = session.client.check_stat(nodes.tree.root()).await;
-        answer.map(drop).map_err(from_error)
+    fn ping<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.ordered.track(move || async move {
+            let nodes = &self.ordered.store;
+            let session = nodes.sessions.current().await?;
+            let answer = session.client.check_stat(nodes.tree.root()).await;
+            answer.map(drop).map_err(from_error)
+        })
     }
 
-    fn activities(&self) -> &[Activity] {
-        std::slice::from_ref(&self.ordered.store.sessions.config().activity)
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::examine(&self.ordered.store.sessions).await
-    }
-
-    fn session_timeout(&self) -> Option<Duration> {
-        self.ordered.store.sessions.timeout()
+    fn diagnose<'a>(&'a self, _: &'a CallContext) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+        self.ordered
+            .track(move || health::examine(&self.ordered.store.sessions))
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Cursor, Failure,
+        CallContext, Cursor, Failure,
         ordered_queue::{
             Blocker, Entered, Entry, EntryValue, New, On, Queue, QueueStore, Removed, Session as _,
             Who, unique,
@@ -58,13 +58,23 @@ impl<T: Transport> QueueStore for Nodes<T> {
             .map_or("", |tail| &name[..=tail.len()])
     }
 
-    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<T::Session, Failure> {
+    async fn session(
+        &self,
+        _: &CallContext,
+        _: Ttl,
+        _: Option<Ttl>,
+    ) -> Result<T::Session, Failure> {
         self.sessions.current().await
     }
 
     /// The client keeps its session alive by itself. That it lived when it was asked shows in an
     /// answer on that very session.
-    async fn keep(&self, sessions: &[T::Session], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(
+        &self,
+        _: &CallContext,
+        sessions: &[T::Session],
+        _: Instant,
+    ) -> Result<Vec<bool>, Failure> {
         let mut kept: Vec<bool> = Vec::with_capacity(sessions.len());
         for (at, session) in sessions.iter().enumerate() {
             let before = sessions[..at]
@@ -87,11 +97,16 @@ impl<T: Transport> QueueStore for Nodes<T> {
     }
 
     /// Requests of a session are carried out in their order, so nothing comes late.
-    async fn retire(&self, _: T::Session) -> Result<(), Failure> {
+    async fn retire(&self, _: &CallContext, _: T::Session) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
+    async fn read(
+        &self,
+        _: &CallContext,
+        names: &[Name],
+        in_full: bool,
+    ) -> Result<Vec<Queue>, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             // Other clients' changes that were answered before this call are in.
@@ -109,7 +124,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
         .await
     }
 
-    async fn load(&self, entry: &Entry) -> Result<Option<Entry>, Failure> {
+    async fn load(&self, _: &CallContext, entry: &Entry) -> Result<Option<Entry>, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let mut seen = read::nodes(&session, std::slice::from_ref(&entry.key)).await?;
@@ -122,7 +137,12 @@ impl<T: Transport> QueueStore for Nodes<T> {
         .await
     }
 
-    async fn enter(&self, new: &[New<T::Session>], on: On<'_>) -> Result<Entered, Failure> {
+    async fn enter(
+        &self,
+        cx: &CallContext,
+        new: &[New<T::Session>],
+        on: On<'_>,
+    ) -> Result<Entered, Failure> {
         self.authorized(|| async move {
             let session = &new[0].session;
             let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
@@ -136,7 +156,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
                 return Ok(Entered::In(vec![found]));
             }
             if let On::Free = on {
-                let queues = self.read(&names, false).await?;
+                let queues = self.read(cx, &names, false).await?;
                 if queues.iter().any(|queue| !queue.entries.is_empty()) {
                     return Ok(Entered::Out(queues));
                 }
@@ -161,7 +181,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
                 && !failure.is_transient()
             {
                 for (entry, _) in &created {
-                    self.remove(entry, false, false)
+                    self.remove(cx, entry, false, false)
                         .await
                         .map_err(Failure::maybe_sent)?;
                 }
@@ -173,6 +193,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
 
     async fn write(
         &self,
+        _: &CallContext,
         entry: &Entry,
         value: &EntryValue,
         session: Option<&T::Session>,
@@ -199,7 +220,13 @@ impl<T: Transport> QueueStore for Nodes<T> {
         .await
     }
 
-    async fn remove(&self, entry: &Entry, _: bool, _: bool) -> Result<Removed, Failure> {
+    async fn remove(
+        &self,
+        _: &CallContext,
+        entry: &Entry,
+        _: bool,
+        _: bool,
+    ) -> Result<Removed, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let was_there = match session.delete(&entry.key).await {
@@ -215,7 +242,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
         .await
     }
 
-    async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
+    async fn check(&self, _: &CallContext, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let paths: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
@@ -230,7 +257,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
 
     /// Whatever is in front was there before the entry, so a server that has the entry has that
     /// too.
-    async fn find(&self, name: &Name, own: &Entry) -> Result<Queue, Failure> {
+    async fn find(&self, _: &CallContext, name: &Name, own: &Entry) -> Result<Queue, Failure> {
         // An exclusive waiter never writes its node, so the listing says all about it.
         let known = Some(own).filter(|it| !it.mode.is_shared());
         self.authorized(|| async move {
@@ -281,6 +308,7 @@ impl<T: Transport> QueueStore for Nodes<T> {
 
     async fn scan(
         &self,
+        _: &CallContext,
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<(Vec<Queue>, Option<Cursor>), Failure> {

@@ -109,5 +109,5 @@ pub fn start<T: Transport>(
         layout: config.layout,
         clock: clock.clone(),
     };
-    Ok(OrderedQueue::new(nodes, clock))
+    Ok(OrderedQueue::new(nodes, clock, config.activity.clone()))
 }

@@ -1,12 +1,12 @@
 //! Takes several locks or none in one step of the store.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use leasehold_core::{Grant, Instant, Request, lifecycle::Event, validity};
 
 use super::spec::LockSpec;
 use crate::{
-    backend::{Failure, MultiAttempt, Sent},
+    backend::{CallContext, Failure, MultiAttempt, Sent},
     driver::{Driver, admission::Sample, caller::Caller, release, telemetry::Telemetry},
     error::{Error, ErrorKind, Result},
 };
@@ -18,24 +18,27 @@ pub(crate) async fn try_all(
     driver: &Arc<Driver>,
     specs: &[LockSpec],
 ) -> Result<Result<Vec<Caller>, usize>> {
-    let (shared, begun) = (&driver.shared, driver.shared.clock.now());
-    let ask = || {
-        let send = || attempt(driver, specs);
-        shared.across_grace(send, |it| it.as_ref().ok()?.2.as_ref().err())
-    };
-    let (mut callers, mut sent, mut answer) = ask().await?;
-    if let Err(failure) = &answer
-        && Box::pin(release::clear_for_retry(&callers, failure, begun)).await
+    let shared = &driver.shared;
+    let begun = shared.clock.now();
+    let ask = || shared.across_grace(|| attempt(driver, specs), |it| it.as_ref().ok()?.grace_end);
+    let mut last = ask().await?;
+    if let Err(failure) = &last.answer
+        && Box::pin(release::clear_for_retry(&last.callers, failure, begun)).await
     {
-        let first = callers;
-        (callers, sent, answer) = Box::pin(ask()).await?;
-        if let Ok(MultiAttempt::Busy(_)) = answer {
-            first.iter().for_each(release::withdraw_again);
+        let first = mem::replace(&mut last, Box::pin(ask()).await?);
+        if let Ok(Err(_)) = last.answer {
+            first.callers.iter().for_each(release::withdraw_again);
         }
     }
+    let Attempted {
+        callers,
+        sent,
+        answer,
+        ..
+    } = last;
     let grants = match answer.map_err(|it| shared.error(it).of_acquire())? {
-        MultiAttempt::Granted(grants) => grants,
-        MultiAttempt::Busy(at) => return Ok(Err(at.min(specs.len() - 1))),
+        Ok(grants) => grants,
+        Err(busy) => return Ok(Err(busy.min(specs.len() - 1))),
     };
     if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {
         let reason = "granted too late: too little of the TTL was left";
@@ -49,8 +52,15 @@ pub(crate) async fn try_all(
     Ok(Ok(callers))
 }
 
-/// The owners of one request, when it was sent, and its answer.
-type Attempted = (Vec<Caller>, Instant, Result<MultiAttempt, Failure>);
+/// One request, and its outcome.
+struct Attempted {
+    callers: Vec<Caller>,
+    sent: Instant,
+    /// The grants, or the index of a lock that is busy.
+    answer: Result<Result<Vec<Grant>, usize>, Failure>,
+    /// Set if it has failed because the store is in a grace period.
+    grace_end: Option<Instant>,
+}
 
 async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> {
     driver.check_usable()?;
@@ -73,15 +83,28 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
     callers.iter().for_each(|it| it.report(Event::Send));
     let until = sent.after(shared.settings.call_timeout);
     let answer = shared
-        .timeout(until, "the request", shared.backend.acquire_all(&requests))
+        .timeout(
+            until,
+            "the request",
+            shared.backend.acquire_all(CallContext::NORMAL, &requests),
+        )
         .await;
-    let was_asked = !answer.as_ref().is_err_and(|it| it.grace_end().is_some());
-    if let Some(spec) = specs.first().filter(|_| was_asked) {
+    let mut grace_end = None;
+    let answer = answer.and_then(|attempt| match attempt {
+        MultiAttempt::Granted(grants) => Ok(Ok(grants)),
+        MultiAttempt::Busy(at) => Ok(Err(at)),
+        MultiAttempt::InGrace { until } => {
+            grace_end = Some(until);
+            Err(Failure::in_grace())
+        }
+    });
+    // In a grace period the server was not asked, so the answer says nothing about its load.
+    if let Some(spec) = specs.first().filter(|_| grace_end.is_none()) {
         let sample = Sample::new(sent..until, shared.clock.now(), until - sent, spec.ttl);
         driver.attempt_ended(Some(permit), &spec.name, &sample, answer.is_ok());
     }
     let nothing_left = match &answer {
-        Ok(attempt) => matches!(attempt, MultiAttempt::Busy(_)),
+        Ok(grants) => grants.is_err(),
         Err(failure) => failure.sent() == Sent::No,
     };
     if nothing_left {
@@ -90,7 +113,12 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
     for request in requests.iter().filter(|_| answer.is_err()) {
         shared.retire_key(&request.name, &request.owner);
     }
-    Ok((callers, sent, answer))
+    Ok(Attempted {
+        callers,
+        sent,
+        answer,
+        grace_end,
+    })
 }
 
 /// Whether enough validity is left of each.

@@ -17,7 +17,7 @@ use leasehold_core::{
 
 use super::{Acquiring, AttemptKind};
 use crate::{
-    backend::{Failure, hedge},
+    backend::{CallContext, Failure, hedge},
     driver::admission::{FEW_CALLS, Permit, Sample},
 };
 
@@ -100,9 +100,9 @@ impl<'a> Acquiring<'a> {
             Outcome::Pushed { token, seq } => {
                 return self.machine.pushed(shared.clock.now(), token, seq);
             }
-            Outcome::Replied(Err(failure)) if let Some(end) = failure.grace_end() => {
+            Outcome::Replied(Ok(Attempt::InGrace { until })) => {
                 drop(permit);
-                return self.await_grace(failure, end);
+                return self.await_grace(until);
             }
             Outcome::Replied(reply) => Ok(reply),
             Outcome::TimedOut(explanation) => Err(explanation),
@@ -168,7 +168,7 @@ impl<'a> Acquiring<'a> {
         // A push saves a waiter the rest of the round trip. On a slow store, though, the pushed
         // hand-off may have expired by now, whereas the reply brings a grant with a full TTL.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
-        let mut call = shared.backend.acquire(request);
+        let mut call = shared.backend.acquire(CallContext::NORMAL, request);
         loop {
             tokio::select! { biased;
                 reply = &mut call => return Outcome::Replied(reply),
@@ -223,8 +223,9 @@ impl<'a> Acquiring<'a> {
     /// Starts afresh at the `end` of a grace period, in which the store grants nothing.
     ///
     /// The call's wait stands still meanwhile, even if it is zero. Otherwise a failover would fail
-    /// every short call for a free lock. That allowance is bounded, and beyond it `failure` counts.
-    fn await_grace(&mut self, failure: Failure, end: Instant) -> Next {
+    /// every short call for a free lock. That allowance is bounded, and beyond it the call fails.
+    fn await_grace(&mut self, end: Instant) -> Next {
+        let failure = Failure::in_grace();
         self.driver.shared.note_grace(end);
         let now = self.driver.shared.clock.now();
         let give_up = match self.deadlines.waits() {

@@ -289,7 +289,9 @@ impl<'a> Acquiring<'a> {
         let renewal = Renewal::new(name.clone(), self.caller.owner.clone(), *mode, token, *ttl);
         self.caller.report(Event::Send);
         let limit = self.deadlines.confirmation(sent);
-        let answer = shared.hedged(limit, "the renewal", || Box::pin(shared.renew(&renewal)));
+        let answer = shared.hedged(limit, "the renewal", |cx| {
+            Box::pin(shared.renew(cx, &renewal))
+        });
         let answer = Box::pin(answer).await;
         if answer.is_err() && shared.clock.now() >= self.deadlines.hand_off(sent) {
             return self.cut_off();

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::Name;
 
 use crate::{
-    backend::hedge::{self, Context},
+    backend::{CallContext, hedge},
     driver::Driver,
     task::spawn_on,
 };
@@ -24,7 +24,8 @@ pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
         let clock = &shared.clock;
         let probe = async {
             let sent = clock.now();
-            let read = Context::lasting(TIMEOUT).scope(shared.backend.inspect(&name));
+            let cx = &CallContext::NORMAL.urgent(TIMEOUT);
+            let read = shared.backend.inspect(cx, &name);
             if let Some(Ok(_)) = clock.within(TIMEOUT, read).await {
                 let now = clock.now();
                 shared.replied(&(sent..now));

@@ -24,7 +24,7 @@ use super::{
     state::{Inner, LockState},
 };
 use crate::{
-    backend::{Failure, Sent, common::duration::rounded, hedge},
+    backend::{CallContext, Failure, Sent, common::duration::rounded, hedge},
     error::Result,
 };
 
@@ -114,7 +114,7 @@ pub(super) fn outcome(
 /// About how long the lock stays taken if no release arrives: its session's timeout, its TTL, or its
 /// minimum hold.
 pub(crate) fn remainder(shared: &Shared, state: &LockState) -> Duration {
-    if let Some(timeout) = shared.backend.session_timeout() {
+    if let Some(timeout) = (shared.session.timeout)() {
         return timeout;
     }
     let lifecycle = &state.lock().lifecycle;
@@ -299,13 +299,10 @@ impl<'a> Attempts<'a> {
         let (began, is_answered) = (shared.clock.now(), &AtomicBool::new(false));
         let failure = &Mutex::new(None);
         let failed = &Notify::new();
-        let mut copies = hedge::Hedged::new(began, shared.repeat_delay(), || {
-            Box::pin(async {
-                let context = hedge::Context {
-                    send_by: Some(limit.before(TIMER_SLACK)),
-                    ..hedge::Context::current()
-                };
-                let is_repeat = context.is_repeat;
+        let cx = &CallContext::NORMAL.with_send_by(limit.before(TIMER_SLACK));
+        let mut copies = hedge::Hedged::new(cx, began, shared.repeat_delay(), |cx| {
+            Box::pin(async move {
+                let is_repeat = cx.is_repeat();
                 let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
                 if is_repeat && !self.state.lock().copies.is_undecided() {
                     // A repeat that is still unsent must not hide the end of an earlier copy.
@@ -314,7 +311,7 @@ impl<'a> Attempts<'a> {
                         _ = self.wait_for_turn(Instant::MAX) => {}
                     }
                 }
-                let answer = context.scope(self.copy()).await;
+                let answer = self.copy(&cx).await;
                 is_answered.fetch_or(!is_repeat, Relaxed);
                 if let Err(cause) = &answer {
                     *failure() = Some(cause.clone());
@@ -335,7 +332,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Sends one copy of the release.
-    async fn copy(&self) -> Result<Released, Failure> {
+    async fn copy(&self, cx: &CallContext) -> Result<Released, Failure> {
         let Self { shared, state, .. } = *self;
         // A failure makes the hedge wait for the other copies.
         let wait = || Err(Failure::unavailable("nothing to release"));
@@ -348,7 +345,7 @@ impl<'a> Attempts<'a> {
             inner.copies_sent > 1
         };
         let sent = shared.clock.now();
-        let release = (shared.backend).release(&state.name, &state.owner, self.min_hold);
+        let release = (shared.backend).release(cx, &state.name, &state.owner, self.min_hold);
         let answer = release.await;
         let now = shared.clock.now();
         if let Ok(released) = answer {

@@ -3,7 +3,7 @@
 use leasehold_core::{Instant, Renewed, Ttl, lifecycle::Event};
 
 use crate::{
-    backend::Failure,
+    backend::{CallContext, Failure},
     driver::{caller::Caller, progress::InFlightGuard},
     error::Result,
 };
@@ -16,8 +16,8 @@ pub(crate) async fn extend(guard: &Caller, ttl: Ttl) -> Result<Instant> {
     let renewal = guard.capped_renewal(ttl, shared.clock.now());
     guard.apply(Event::Extend(renewal.ttl))?;
     let request = shared.retried(|| {
-        shared.hedged(Instant::MAX, "the extension", || {
-            Box::pin(if_held(guard, shared.renew(&renewal)))
+        shared.hedged(Instant::MAX, "the extension", |cx| {
+            Box::pin(if_held(guard, shared.renew(cx, &renewal)))
         })
     });
     send(guard, "the extension", request).await?;
@@ -34,7 +34,13 @@ pub(crate) async fn publish(guard: &Caller, note: String) -> Result<()> {
     let renewal = guard.capped_renewal(guard.ttl(), shared.clock.now());
     let request = async {
         checked?;
-        if_held(guard, shared.backend.annotate(&renewal, Some(&note))).await
+        if_held(
+            guard,
+            shared
+                .backend
+                .annotate(CallContext::NORMAL, &renewal, Some(&note)),
+        )
+        .await
     };
     send(guard, "the note", request).await
 }

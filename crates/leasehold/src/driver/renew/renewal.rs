@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 
 use super::backlog::{Due, InFlight};
 use crate::{
-    backend::{Failure, Replies, Reply, hedge, replies::Part},
+    backend::{BoxFuture, CallContext, Failure, Priority, Replies, hedge, replies::Part},
     driver::{admission::Load, progress::InFlightGuard, shared::Shared, state::LockState},
     task::JoinSet,
 };
@@ -90,12 +90,13 @@ impl<'a> Round<'a> {
         let has_failed = &AtomicBool::new(false);
         let delay = self.delay(has_failed);
         let overdue = begun.after(self.limit().max(delay(1)));
-        let mut ended = pin!(hedge::hedged(clock, delay, || {
+        let cx = &CallContext::NORMAL.with_priority(Priority::Urgent);
+        let mut ended = pin!(hedge::hedged(cx, clock, delay, |cx| {
             has_failed.store(false, Relaxed);
             Box::pin(async move {
-                let ended = self.request().await;
+                let ended = self.request(&cx).await;
                 // The first request may hang until the deadline, and hide a refused login.
-                if let (Err(failure), true) = (&ended, hedge::Context::current().is_repeat) {
+                if let (Err(failure), true) = (&ended, cx.is_repeat()) {
                     has_failed.store(true, Relaxed);
                     self.warn(failure);
                 }
@@ -128,18 +129,18 @@ impl<'a> Round<'a> {
     }
 
     /// One request for the open leases. It fails if it leaves one without an answer.
-    async fn request(&self) -> Result<(), Failure> {
+    async fn request(&self, cx: &CallContext) -> Result<(), Failure> {
         let shared = self.shared;
         let decided = InFlightGuard::new(&shared.renewing);
         // Read before the call: what the store grants counts from here at the earliest.
         let sent = shared.clock.now();
         let (positions, renewals) = self.refresh(sent);
         if !renewals.is_empty() {
-            let replies = decided.until_polled(caught(shared.backend.renew(&renewals)));
+            let replies = decided.until_polled(caught(shared.backend.renew(cx, &renewals)));
             let mut replies = replies.await.unwrap_or_default();
             let missing = || Err(shared.no_answer("the renewal"));
             replies.answers.resize_with(renewals.len(), missing);
-            self.take_in_first(&positions, sent, &replies);
+            self.take_in_first(cx, &positions, sent, &replies);
             while let Some(Some(late)) = caught(self.next_late(&positions, &mut replies)).await {
                 for (index, answer) in late {
                     self.take_in(positions[index], sent, &answer);
@@ -158,7 +159,7 @@ impl<'a> Round<'a> {
         &'b self,
         positions: &'b [usize],
         replies: &'b mut Replies<'_>,
-    ) -> Reply<'b, Option<Part>> {
+    ) -> BoxFuture<'b, Option<Part>> {
         Box::pin(poll_fn(move |context| {
             let is_open = |index: &usize| lock(&self.open).contains_key(&positions[*index]);
             replies.late.retain(|it| it.0.iter().any(is_open));
@@ -192,7 +193,13 @@ impl<'a> Round<'a> {
     }
 
     /// Takes in what the store has answered at first to the request for `positions`.
-    fn take_in_first(&self, positions: &[usize], sent: Instant, replies: &Replies<'_>) {
+    fn take_in_first(
+        &self,
+        cx: &CallContext,
+        positions: &[usize],
+        sent: Instant,
+        replies: &Replies<'_>,
+    ) {
         let (shared, answers) = (self.shared, &replies.answers);
         let (now, ttl) = (self.shared.clock.now(), self.batch[0].held.ttl());
         let count = answers.iter().flatten().count();
@@ -203,7 +210,7 @@ impl<'a> Round<'a> {
         }
         let late = BTreeSet::from_iter(replies.late.iter().flat_map(|it| &it.0));
         // A lease that no request is left for must not wait for the late ones.
-        let is_final = count > 0 && !hedge::Context::current().is_repeat;
+        let is_final = count > 0 && !cx.is_repeat();
         for (index, answer) in answers.iter().enumerate() {
             match is_final && !late.contains(&index) {
                 true => self.finish(positions[index], sent, answer),
@@ -315,7 +322,8 @@ async fn renew_refused(shared: &Arc<Shared>, mut refused: Vec<Due>) {
         async move {
             let round = Round::new(&shared, slice::from_ref(&due), None);
             let limit = shared.settings.call_timeout;
-            shared.clock.within(limit, round.request()).await?.ok()
+            let cx = &CallContext::NORMAL.with_priority(Priority::Urgent);
+            shared.clock.within(limit, round.request(cx)).await?.ok()
         }
     };
     let sample = refused.swap_remove(shared.random.dice() as usize % refused.len());
@@ -326,7 +334,7 @@ async fn renew_refused(shared: &Arc<Shared>, mut refused: Vec<Due>) {
 }
 
 /// The reply to `call`; `None` if the backend panics, which counts as a failed call.
-async fn caught<T>(mut call: Reply<'_, T>) -> Option<T> {
+async fn caught<T>(mut call: BoxFuture<'_, T>) -> Option<T> {
     poll_fn(|context| {
         let answer = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(context)));
         answer.map_or(Poll::Ready(None), |answer| answer.map(Some))
@@ -365,7 +373,7 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     let renewal = held.capped_renewal(held.ttl(), now);
     let until = now.after(shared.settings.call_timeout).min(held.deadline());
     tokio::select! { biased;
-        _ = decided.until_polled(caught(shared.backend.annotate(&renewal, Some(&note)))) => {}
+        _ = decided.until_polled(caught(shared.backend.annotate(CallContext::NORMAL, &renewal, Some(&note)))) => {}
         () = shared.clock.sleep_until(until) => {}
     }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     Client, ErrorKind, Lease,
-    backend::{Backend, Event, memory::Memory},
+    backend::{Backend, CallContext, Event, memory::Memory},
     driver::adoption_marker,
     terms::UnlessBusy,
 };
@@ -127,7 +127,9 @@ async fn an_adoption_that_loses_its_marker_gives_no_second_guard() {
     shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let overtake = async {
         tokio::time::sleep(SECOND / 2).await;
-        let markers = memory.scan(adoption_marker::PREFIX, None).await;
+        let markers = memory
+            .scan(CallContext::NORMAL, adoption_marker::PREFIX, None)
+            .await;
         memory.lose(markers.expect("answered").entries[0].name.as_str());
         client(&memory).adopt(lease.clone()).await.expect("held")
     };
@@ -165,7 +167,10 @@ async fn an_adoption_s_marker_is_not_listed_and_ends_with_a_shutdown() {
     let held = adopter.quiesce(SECOND).await.expect("answered");
     assert_eq!(held.len(), 1, "{held:?}");
     adopter.shutdown(SECOND).await.expect("released");
-    let left = memory.scan("", None).await.expect("answered");
+    let left = memory
+        .scan(CallContext::NORMAL, "", None)
+        .await
+        .expect("answered");
     assert!(left.entries.is_empty(), "{left:?}");
 }
 
@@ -211,7 +216,9 @@ async fn a_further_hand_over_succeeds_although_its_marker_is_lost() {
     let memory = Memory::new();
     let lease = lease(&memory).await;
     let guard = client(&memory).adopt(lease).await.expect("held");
-    let markers = memory.scan(adoption_marker::PREFIX, None).await;
+    let markers = memory
+        .scan(CallContext::NORMAL, adoption_marker::PREFIX, None)
+        .await;
     memory.lose(markers.expect("answered").entries[0].name.as_str());
     let lease = guard.into_lease().await.expect("handed over");
     let _next = client(&memory).adopt(lease).await.expect("held");

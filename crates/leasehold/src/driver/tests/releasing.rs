@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     Client, ErrorKind, Guard, Lease, LockRequest,
-    backend::{Backend, Event, Request, Wait, memory::Memory},
+    backend::{Backend, CallContext, Event, Request, Wait, memory::Memory},
     terms::UnlessBusy,
 };
 
@@ -110,7 +110,10 @@ async fn an_unclaimed_grant_expires_without_a_release() {
     guard.release().await.expect("held");
     let other = client(&memory).lock("job");
     let holder = other.acquire().await.expect("free");
-    memory.acquire(&heartbeat).await.expect("queued");
+    memory
+        .acquire(CallContext::NORMAL, &heartbeat)
+        .await
+        .expect("queued");
     holder.release().await.expect("held");
     sleep(Duration::from_secs(8)).await;
     assert!(!other.inspect().await.expect("answered").is_free());

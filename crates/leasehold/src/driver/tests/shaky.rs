@@ -15,11 +15,12 @@ use tokio::sync::mpsc;
 
 use crate::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, Event, Events,
-        Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
-        Sent, Status, common::warnings::Acknowledged, memory::Memory,
+        Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
+        EVENT_BUFFER, Event, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
+        Replies, Request, ScanStep, Sent, Status,
+        common::{activity::Activity, warnings::Acknowledged},
+        memory::Memory,
     },
-    clock::Clock,
     error::ErrorKind,
 };
 
@@ -103,7 +104,7 @@ impl Shaky {
     }
 
     pub(super) fn with_logins(mut self) -> Self {
-        let clock = Backend::clock(&self.memory).expect("it has one");
+        let clock = self.memory.clock();
         self.activity = Some(Activity::new(clock, None, Acknowledged::default(), None));
         self
     }
@@ -162,7 +163,7 @@ impl Shaky {
     }
 
     async fn queue_for(&self, locks: usize) {
-        let clock = Backend::clock(&self.memory).expect("it has one");
+        let clock = self.memory.clock();
         let until = {
             let (mut line, now) = (self.line(), clock.now());
             let cost = line.cost * u32::try_from(locks).expect("a batch");
@@ -240,11 +241,11 @@ impl Line {
 
 impl Backend for Shaky {
     fn capabilities(&self) -> Capabilities {
-        Backend::capabilities(&self.memory)
+        self.memory.capabilities()
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        let mut from = Backend::attach(&self.memory, client);
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let mut from = self.memory.attach(client.clone()).events;
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
         self.line().events = Some(sender);
         let shaky = self.clone();
@@ -253,112 +254,151 @@ impl Backend for Shaky {
                 shaky.tell(event);
             }
         });
-        events
-    }
-
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.log_in().await?;
-        self.pass(Call::Acquire, Backend::acquire(&self.memory, request))
-            .await?
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<MultiAttempt, Failure> {
-        self.queue_for(requests.len()).await;
-        Backend::acquire_all(&self.memory, requests).await
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        self.line().renewal_calls += 1;
-        let denied = self.line().denied;
-        let is_denied = |it: &Renewal| denied.is_some_and(|so| it.name.as_str().starts_with(so));
-        if renewals.iter().any(is_denied) {
-            let failure = Failure::new(ErrorKind::Denied, Sent::No, "no access to a key");
-            return vec![Err(failure); renewals.len()].into();
+        match &self.activity {
+            Some(activity) => activity.attach(client, events.into()),
+            None => Attachment::new(events).with_clock(self.memory.clock()),
         }
-        let between = self.line().between.take();
-        if let Some(BoxedWork(mut work)) = between
-            && poll_fn(|context| Poll::Ready(work.as_mut().poll(context)))
-                .await
-                .is_pending()
-        {
-            tokio::spawn(work);
-        }
-        self.queue_for(renewals.len()).await;
-        let fault = self.line().next(Call::Renew);
-        let answers = self.pass_as(fault, Backend::renew(&self.memory, renewals));
-        match answers.await {
-            Ok(replies) if matches!(fault, InjectedFault::NotOurs(_)) => {
-                replies.map(|_, _| Ok(Renewed::NotOurs))
+    }
+
+    fn acquire<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            self.log_in().await?;
+            self.pass(Call::Acquire, self.memory.acquire(cx, request))
+                .await?
+        })
+    }
+
+    fn acquire_all<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        requests: &'a [Request],
+    ) -> BoxFuture<'a, Result<MultiAttempt, Failure>> {
+        Box::pin(async move {
+            self.queue_for(requests.len()).await;
+            self.memory.acquire_all(cx, requests).await
+        })
+    }
+
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        cx: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            self.line().renewal_calls += 1;
+            let denied = self.line().denied;
+            let is_denied =
+                |it: &Renewal| denied.is_some_and(|so| it.name.as_str().starts_with(so));
+            if renewals.iter().any(is_denied) {
+                let failure = Failure::new(ErrorKind::Denied, Sent::No, "no access to a key");
+                return vec![Err(failure); renewals.len()].into();
             }
-            Ok(mut replies) if matches!(fault, InjectedFault::Partial(_)) => {
-                replies.answers[0] = Err(Failure::no_answer("timeout"));
-                replies
+            let between = self.line().between.take();
+            if let Some(BoxedWork(mut work)) = between
+                && poll_fn(|context| Poll::Ready(work.as_mut().poll(context)))
+                    .await
+                    .is_pending()
+            {
+                tokio::spawn(work);
             }
-            Ok(replies) => replies,
-            Err(failure) => vec![Err(failure); renewals.len()].into(),
-        }
+            self.queue_for(renewals.len()).await;
+            let fault = self.line().next(Call::Renew);
+            let answers = self.pass_as(fault, self.memory.renew(cx, renewals));
+            match answers.await {
+                Ok(replies) if matches!(fault, InjectedFault::NotOurs(_)) => {
+                    replies.map(|_, _| Ok(Renewed::NotOurs))
+                }
+                Ok(mut replies) if matches!(fault, InjectedFault::Partial(_)) => {
+                    replies.answers[0] = Err(Failure::no_answer("timeout"));
+                    replies
+                }
+                Ok(replies) => replies,
+                Err(failure) => vec![Err(failure); renewals.len()].into(),
+            }
+        })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let broken = self.line().broken;
-        if broken.is_some_and(|prefix| name.as_str().starts_with(prefix)) {
-            return Err(Failure::unavailable("unsent"));
-        }
-        let execute = async {
-            self.line().released += 1;
-            Backend::release(&self.memory, name, owner, min_hold).await
-        };
-        self.pass(Call::Release, execute).await?
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            let broken = self.line().broken;
+            if broken.is_some_and(|prefix| name.as_str().starts_with(prefix)) {
+                return Err(Failure::unavailable("unsent"));
+            }
+            let execute = async {
+                self.line().released += 1;
+                self.memory.release(cx, name, owner, min_hold).await
+            };
+            self.pass(Call::Release, execute).await?
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let execute = Backend::detach(&self.memory, renewal);
-        self.pass(Call::Detach, execute).await?
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let execute = self.memory.detach(cx, renewal);
+            self.pass(Call::Detach, execute).await?
+        })
     }
 
     /// Only as far as the client can tell: the memory store cannot.
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let renewals = std::slice::from_ref(renewal);
-        let execute = Backend::renew(&self.memory, renewals);
-        let mut answers = self.pass(Call::Downgrade, execute).await?.answers;
-        answers.pop().expect("one answer for each")
+    fn downgrade<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        Box::pin(async move {
+            let renewals = std::slice::from_ref(renewal);
+            let execute = self.memory.renew(cx, renewals);
+            let mut answers = self.pass(Call::Downgrade, execute).await?.answers;
+            answers.pop().expect("one answer for each")
+        })
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        // No real store answers in the first poll.
-        tokio::task::yield_now().await;
-        let fault = self.line().next(Call::Inspect);
-        self.pass_as(fault, Backend::inspect(&self.memory, name))
-            .await?
+    fn inspect<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move {
+            // No real store answers in the first poll.
+            tokio::task::yield_now().await;
+            let fault = self.line().next(Call::Inspect);
+            self.pass_as(fault, self.memory.inspect(cx, name)).await?
+        })
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        Backend::scan(&self.memory, prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        self.memory.scan(cx, prefix, cursor)
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        Backend::force_release(&self.memory, name, observed).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        self.memory.force_release(cx, name, observed)
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        Backend::ping(&self.memory).await
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Backend::clock(&self.memory)
-    }
-
-    fn activities(&self) -> &[Activity] {
-        self.activity.as_slice()
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.memory.ping(cx)
     }
 }

@@ -1,6 +1,6 @@
 //! Scenes that call a backend directly, in orders that are hard to provoke through a driver.
 
-use leasehold::backend::{Backend, Failure, Sent};
+use leasehold::backend::{Backend, CallContext, Failure, Sent};
 use leasehold_core::{Attempt, Mode, Name, Released, Renewed, Request, Ttl, Wait};
 use leasehold_tests::ordered_queue::{
     Fault, Protocol, Rpc,
@@ -22,7 +22,7 @@ fn request(name: &str, number: u128) -> Request {
 
 async fn release(actor: &Actor<impl Backend>, request: &Request) -> Option<Released> {
     actor
-        .call(actor.release(&request.name, &request.owner, None))
+        .call(actor.release(CallContext::NORMAL, &request.name, &request.owner, None))
         .await
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn repeated_attempt(world: &World<impl Protocol>) {
     world.delete_first("a");
     take(&*world.backend(), &request("a", 2)).await;
     world.begin_faults();
-    actor.call(actor.acquire(&own)).await;
+    actor.call(actor.acquire(CallContext::NORMAL, &own)).await;
     world.end_faults();
     release(&actor, &own).await;
 }
@@ -65,7 +65,9 @@ pub(super) async fn reused_key(world: &World) {
     holder.owner = holder.owner.with_key_of(&earlier.owner);
     take(&*actor, &holder).await;
     world.begin_faults();
-    actor.call(actor.acquire(&earlier)).await;
+    actor
+        .call(actor.acquire(CallContext::NORMAL, &earlier))
+        .await;
     release(&actor, &earlier).await;
 }
 
@@ -76,19 +78,23 @@ pub(super) async fn claim(world: &World) {
     let [held, mut waiting, other] = [request("a", 1), request("a", 2), request("b", 3)];
     waiting.wait = Some(Wait::new(0, None, TTL));
     take(&*holder, &held).await;
-    actor.acquire(&waiting).await.unwrap();
+    actor.acquire(CallContext::NORMAL, &waiting).await.unwrap();
     sleep(millis(2600)).await;
     release(&holder, &held).await;
     sleep(millis(10)).await;
     world.begin_faults();
-    actor.call(actor.acquire(&waiting)).await;
-    actor.call(actor.acquire(&other)).await;
+    actor
+        .call(actor.acquire(CallContext::NORMAL, &waiting))
+        .await;
+    actor.call(actor.acquire(CallContext::NORMAL, &other)).await;
     if let ([a], [b]) = (&world.entries("a")[..], &world.entries("b")[..]) {
         assert_ne!(a.session, b.session, "one revocation would end both locks");
     }
     release(&actor, &other).await;
     sleep(millis(2000)).await;
-    actor.call(actor.acquire(&waiting)).await;
+    actor
+        .call(actor.acquire(CallContext::NORMAL, &waiting))
+        .await;
     world.end_faults();
     release(&actor, &waiting).await;
 }
@@ -100,9 +106,9 @@ pub(super) async fn late_create(world: &World) {
     let [held, own] = [1, 2].map(|it| request("a", it));
     take(&*holder, &held).await;
     actor.fail_next(Rpc::Create, Fault::Delayed(millis(1200)));
-    actor.acquire(&own).await.unwrap_err();
+    actor.acquire(CallContext::NORMAL, &own).await.unwrap_err();
     world.begin_faults();
-    actor.call(actor.acquire(&own)).await;
+    actor.call(actor.acquire(CallContext::NORMAL, &own)).await;
     let is_withdrawn = release(&actor, &own).await.is_some();
     release(&holder, &held).await;
     sleep(millis(300)).await;
@@ -118,7 +124,10 @@ pub(super) async fn late_renewal(world: &World) {
     let lease = take(&*actor, &request("a", 1)).await;
     world.begin_faults();
     let both = async {
-        let (detached, extended) = join!(actor.detach(&lease), extend(&*actor, &lease));
+        let (detached, extended) = join!(
+            actor.detach(CallContext::NORMAL, &lease),
+            extend(&*actor, &lease)
+        );
         Ok::<_, Failure>([detached?, extended?])
     };
     let answers = actor.call(both).await;
@@ -133,7 +142,7 @@ pub(super) async fn former_holder(world: &World) {
     let other = world.backend();
     let own = request("b", 1);
     let lease = take(&*actor, &own).await;
-    let released = other.release(&own.name, &own.owner, Some(TTL * 2));
+    let released = other.release(CallContext::NORMAL, &own.name, &own.owner, Some(TTL * 2));
     assert_eq!(released.await.unwrap(), Released::Kept);
     world.begin_faults();
     if let Some(answer) = actor.call(renew(&*actor, &lease)).await {
@@ -149,12 +158,15 @@ pub(super) async fn racing_tries(world: &World<impl Protocol>) {
     let actors = [world.backend(), world.backend()];
     for actor in &actors {
         // This opens its session.
-        actor.inspect(&Name::new("a").unwrap()).await.unwrap();
+        actor
+            .inspect(CallContext::NORMAL, &Name::new("a").unwrap())
+            .await
+            .unwrap();
     }
     let attempt = async |at: usize| {
         let (actor, own) = (&actors[at], request("a", at as u128));
         let is_granted = async {
-            match actor.acquire(&own).await {
+            match actor.acquire(CallContext::NORMAL, &own).await {
                 Err(failure) if failure.sent() == Sent::Maybe => Err(failure),
                 answer => Ok(matches!(answer, Ok(Attempt::Granted(_)))),
             }
@@ -183,13 +195,15 @@ pub(super) async fn burst(world: &World) {
     };
     let stall = async |number| {
         actor.fail_next(Rpc::Grant, Fault::RequestLost);
-        actor.call(actor.acquire(&waiter(number))).await;
+        actor
+            .call(actor.acquire(CallContext::NORMAL, &waiter(number)))
+            .await;
     };
     let last = waiter(5);
     join!(stall(1), stall(2), stall(3), stall(4), async {
         sleep(millis(300)).await;
         world.begin_faults();
-        actor.call(actor.acquire(&last)).await;
+        actor.call(actor.acquire(CallContext::NORMAL, &last)).await;
         world.end_faults();
         release(&actor, &last).await;
     });

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use leasehold::backend::CallContext;
 use leasehold_testkit::proxy::Fault;
 use tokio::time::sleep;
 
@@ -68,7 +69,7 @@ async fn the_first_request_of_a_connection_has_wsrep_sync_wait() {
     proxy.cut();
     until("closed", async || db.connections().await == 0).await;
     // It finds the connection closed.
-    let _ = store.register().read("x").await;
+    let _ = store.register().read(CallContext::NORMAL, "x").await;
     assert_eq!(attempt(&store, "x").await, Ok(()));
 }
 

@@ -1,5 +1,6 @@
 //! Acquiring a free name in one round trip.
 
+use leasehold::backend::CallContext;
 use leasehold_testkit::proxy::{Fault, Proxy};
 
 use super::*;
@@ -18,7 +19,10 @@ pub(super) async fn proxy(db: &Database) -> (Proxy, String) {
 async fn withdraw(store: &Postgres) {
     let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
     let name = Name::new("x").unwrap();
-    retry("withdraw", || store.release(&name, &owner, None)).await;
+    retry("withdraw", || {
+        store.release(CallContext::NORMAL, &name, &owner, None)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -51,11 +55,16 @@ async fn a_contended_release_takes_two_round_trips() {
         for (id, store) in [(1, &others), (2, &store), (3, &others)] {
             let mut request = Request::new(name.clone(), owner(id), Mode::Exclusive, Ttl::DEFAULT);
             request.wait = Some(leasehold_core::Wait::new(0, None, Duration::from_secs(600)));
-            store.acquire(&request).await.unwrap();
+            store.acquire(CallContext::NORMAL, &request).await.unwrap();
         }
-        others.release(&name, &owner(1), None).await.unwrap();
+        others
+            .release(CallContext::NORMAL, &name, &owner(1), None)
+            .await
+            .unwrap();
         proxy.inject(Fault::ReplyLost, allowed);
-        let released = store.release(&name, &owner(2), None).await;
+        let released = store
+            .release(CallContext::NORMAL, &name, &owner(2), None)
+            .await;
         assert_eq!(proxy.was_hit(), allowed < 2, "{allowed}: {released:?}");
         proxy.recover();
     }

@@ -2,7 +2,10 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use leasehold::backend::postgres::{Config, Postgres};
+use leasehold::backend::{
+    CallContext,
+    postgres::{Config, Postgres},
+};
 use leasehold_testkit::servers::PostgresServer;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 use tokio::task::JoinSet;
@@ -285,12 +288,12 @@ async fn queries_that_never_end_occupy_two_backends() {
     for name in 0..6 {
         assert!(attempt(&store, &name.to_string()).await.is_err());
     }
-    let failure = store.ping().await.unwrap_err();
+    let failure = store.ping(CallContext::NORMAL).await.unwrap_err();
     assert!(failure.message().contains("timed out"), "{failure}");
     until("only two are left", async || db.busy_backends().await <= 2).await;
     db.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = 'stuck'")
         .await;
-    retry("it recovers", || store.ping()).await;
+    retry("it recovers", || store.ping(CallContext::NORMAL)).await;
 }
 
 #[tokio::test]

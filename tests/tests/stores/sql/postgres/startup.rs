@@ -1,5 +1,7 @@
 //! What a new connection does before and with its first lock.
 
+use leasehold::backend::ClientHandle;
+
 use super::*;
 
 #[tokio::test]
@@ -44,7 +46,7 @@ async fn a_client_listens_although_its_first_transaction_is_rolled_back() {
     let hook = "IF nextval('calls') = 1 THEN RAISE SQLSTATE '40001'; END IF; \
         ASSERT NEW.name = 'first' OR EXISTS (SELECT pg_listening_channels())";
     db.before("INSERT", hook).await;
-    let _events = store.attach(&ClientId::new(1));
+    let _events = store.attach(ClientHandle::new(ClientId::new(1))).events;
     assert_eq!(attempt(&store, "first").await, RETRIED);
     assert_eq!(attempt(&store, "second").await, Ok(()));
 }

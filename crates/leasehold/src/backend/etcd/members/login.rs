@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure, Reply,
+        BoxFuture, CallContext, Failure,
         common::{fetcher::is_pending, password, tls},
         etcd::{
             failure,
@@ -28,7 +28,7 @@ use crate::{
             rpc,
             wire::{LoginRequest, LoginResponse},
         },
-        hedge::{self, Context},
+        hedge,
     },
     clock::Clock,
     error::ErrorKind,
@@ -140,9 +140,7 @@ impl Logins {
                 }
             }
         };
-        // A renewal with any TTL may join it, so its connection is probed as for the shortest.
-        let context = Context::renewing([Duration::ZERO].into_iter());
-        spawn_on(&self.runtime, context.scope(task));
+        spawn_on(&self.runtime, task);
         outcome
     }
 }
@@ -205,7 +203,7 @@ impl Login {
             return clock.within(timeout, only).await.ok_or_else(timed_out)?;
         }
         let mut is_first = true;
-        let send = || -> Reply<'_, Result<Result<AuthToken, Failure>, Failure>> {
+        let send = |_| -> BoxFuture<'_, Result<Result<AuthToken, Failure>, Failure>> {
             let is_first = mem::take(&mut is_first);
             let limit = if is_first { timeout } else { self.limit };
             Box::pin(async move {
@@ -218,7 +216,10 @@ impl Login {
         // A holder cannot back off as far as the others.
         let longest = || if config.activity.is_holding() { 2 } else { 4 };
         let delay = |count: u32| hedge::DELAY * count.min(longest());
-        let outcome = clock.within(timeout, hedge::hedged(&clock, delay, send));
+        let outcome = clock.within(
+            timeout,
+            hedge::hedged(CallContext::NORMAL, &clock, delay, send),
+        );
         outcome.await.ok_or_else(timed_out)??
     }
 
@@ -227,8 +228,13 @@ impl Login {
             name: self.user.clone(),
             password: password.into(),
         });
+        // A renewal with any TTL may join the login, so its connection is probed as for the shortest.
+        let cx = &CallContext::NORMAL.renewing([Duration::ZERO].into_iter());
         let outcome: Outcome<LoginResponse> =
-            (self.router.unary(rpc::AUTHENTICATE, request, limit, drop)).await;
+            (self
+                .router
+                .unary(cx, rpc::AUTHENTICATE, request, limit, drop))
+            .await;
         let answer = match outcome.map_err(|_| timed_out())? {
             Ok((answer, _)) => answer.auth_token,
             // The store has no users: all may do everything.

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     backend::{
+        CallContext,
         common::stall,
         etcd::{
             connection::Connection,
@@ -24,7 +25,6 @@ use crate::{
             store::empty_read,
             wire::{RangeRequest, RangeResponse},
         },
-        hedge::Context,
     },
     clock::Clock,
 };
@@ -46,9 +46,9 @@ pub(super) enum Health {
 impl Router {
     /// Returns when a request that is sent over `used` now is not worth waiting for. On a fast
     /// connection that is after `limit`: etcd drops proposals silently when its leader changes.
-    pub(super) async fn request_lost(&self, used: &InUse, limit: Duration) {
+    pub(super) async fn request_lost(&self, cx: &CallContext, used: &InUse, limit: Duration) {
         let interval = stall::THRESHOLD.min(self.config.call_timeout / 6);
-        let silence = interval.max(self.normal_silence());
+        let silence = interval.max(self.normal_silence(cx));
         sleep(silence).await;
         let clock = Clock::system();
         let end = clock.now().after(limit.saturating_sub(silence));
@@ -60,10 +60,10 @@ impl Router {
                 }
                 _ => {
                     // Its own reply may end this request first. The next need not probe at once.
-                    if self.is_busy(used, interval) {
+                    if self.is_busy(cx, used, interval) {
                         *last = Some((clock.now(), Health::Slow));
                     }
-                    let health = Box::pin(self.probe(used, interval)).await;
+                    let health = Box::pin(self.probe(cx, used, interval)).await;
                     last.insert((clock.now(), health)).1
                 }
             };
@@ -79,16 +79,16 @@ impl Router {
     }
 
     /// It leaves a call, and a lease that is being renewed, the time to replace a dead connection.
-    fn normal_silence(&self) -> Duration {
-        let ttl = Context::current().shortest_ttl.unwrap_or(Duration::MAX);
+    fn normal_silence(&self, cx: &CallContext) -> Duration {
+        let ttl = cx.shortest_ttl().unwrap_or(Duration::MAX);
         let spare = (self.config.call_timeout / 2).min(ttl / 8);
         spare.min(stall::normal_silence(self.latency.get()))
     }
 
     /// Runs beside a call, and never returns. If that is a renewal and takes a quarter of the TTL,
     /// the lock is worth another replacement.
-    pub(super) async fn end_hold_down_if_overdue(&self) -> ! {
-        if let Some(ttl) = Context::current().shortest_ttl {
+    pub(super) async fn end_hold_down_if_overdue(&self, cx: &CallContext) -> ! {
+        if let Some(ttl) = cx.shortest_ttl() {
             sleep(ttl / 4).await;
             lock(&self.left_busy_at).clear();
         }
@@ -99,8 +99,8 @@ impl Router {
     ///
     /// A new connection has no queue, so it overtakes a busy one as it does one to a lagging member.
     /// Only in the second case does a replacement help, so the client tries each member, and then stays.
-    fn is_busy(&self, used: &InUse, interval: Duration) -> bool {
-        self.is_held_down() && self.delivers_replies(used, interval)
+    fn is_busy(&self, cx: &CallContext, used: &InUse, interval: Duration) -> bool {
+        self.is_held_down() && self.delivers_replies(cx, used, interval)
     }
 
     fn is_held_down(&self) -> bool {
@@ -109,13 +109,13 @@ impl Router {
         left.len() >= self.endpoints.len()
     }
 
-    fn delivers_replies(&self, used: &InUse, interval: Duration) -> bool {
-        let span = interval.max(self.normal_silence());
+    fn delivers_replies(&self, cx: &CallContext, used: &InUse, interval: Duration) -> bool {
+        let span = interval.max(self.normal_silence(cx));
         lock(&used.last_reply).is_some_and(|at| Clock::system().now() - at < span)
     }
 
     /// Switches to a new connection that overtakes `used`.
-    async fn probe(&self, used: &InUse, interval: Duration) -> Health {
+    async fn probe(&self, cx: &CallContext, used: &InUse, interval: Duration) -> Health {
         let stagger = interval / 3;
         let (clock, count) = (Clock::system(), self.endpoints.len());
         let attempt = |step: usize| async move {
@@ -129,11 +129,11 @@ impl Router {
         let other = async {
             loop {
                 sleep(stagger).await;
-                if self.is_busy(used, interval) {
+                if self.is_busy(cx, used, interval) {
                     continue;
                 }
                 let other = stall::replacement(&clock, probe).await;
-                if !self.is_busy(used, interval) {
+                if !self.is_busy(cx, used, interval) {
                     return other;
                 }
             }
@@ -146,7 +146,7 @@ impl Router {
             },
             other = other => {
                 self.switch(used.route.moves, |_| other);
-                if self.delivers_replies(used, interval) {
+                if self.delivers_replies(cx, used, interval) {
                     lock(&self.left_busy_at).push(clock.now());
                 }
                 Health::Dead
@@ -181,15 +181,15 @@ mod tests {
     async fn only_an_overdue_renewal_ends_the_hold_down() {
         let router = Router::new(&Config::from_url("etcd://unused.invalid").unwrap(), 0).unwrap();
         let ttl = Duration::from_secs(4);
-        let renewal = Context::renewing([ttl].into_iter());
+        let renewal = &CallContext::NORMAL.renewing([ttl].into_iter());
         let cases = [
-            (Context::default(), ttl, true),
+            (CallContext::NORMAL, ttl, true),
             (renewal, ttl / 5, true),
             (renewal, ttl / 3, false),
         ];
-        for (context, pending_for, is_kept) in cases {
+        for (cx, pending_for, is_kept) in cases {
             lock(&router.left_busy_at).push(Clock::system().now());
-            let call = context.scope(router.end_hold_down_if_overdue());
+            let call = router.end_hold_down_if_overdue(cx);
             Clock::virtual_time().within(pending_for, call).await;
             assert_eq!(router.is_held_down(), is_kept);
         }
@@ -210,9 +210,12 @@ mod tests {
         let router = Router::new(&Config::from_url("etcd://unused.invalid").unwrap(), 0).unwrap();
         router.latency.record(Duration::from_secs(60));
         router.latency.record(Duration::from_secs(60));
-        assert_eq!(router.normal_silence(), router.config.call_timeout / 2);
-        let renewal = Context::renewing([30, 4].map(Duration::from_secs).into_iter());
-        let silence = renewal.scope(async { router.normal_silence() }).await;
+        assert_eq!(
+            router.normal_silence(CallContext::NORMAL),
+            router.config.call_timeout / 2
+        );
+        let renewal = &CallContext::NORMAL.renewing([30, 4].map(Duration::from_secs).into_iter());
+        let silence = router.normal_silence(renewal);
         assert_eq!(silence, Duration::from_millis(500));
     }
 }

@@ -20,7 +20,7 @@ use tonic_prost::ProstCodec;
 use super::{lock, probe};
 use crate::{
     backend::{
-        self, Failure,
+        BoxFuture, CallContext, Failure,
         etcd::{
             config::Config,
             connection::{self, Connection},
@@ -111,6 +111,7 @@ impl Router {
 
     pub(super) async fn unary<Q, A>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         request: Request<Q>,
         limit: Duration,
@@ -124,17 +125,18 @@ impl Router {
             let codec = ProstCodec::<Q, A>::default();
             Ok(grpc.unary(request, path, codec).await?.into_inner())
         };
-        self.send(path, limit, call, on_overtaken).await
+        self.send(cx, path, limit, call, on_overtaken).await
     }
 
     /// One try at the member in use, which is replaced if it fails. `on_overtaken` gets a try that
     /// is given up while it is pending.
     pub(super) async fn send<'a, A, F: Future<Output = Result<A, Status>> + Send + 'a>(
         &self,
+        cx: &CallContext,
         path: &'static str,
         limit: Duration,
         call: impl FnOnce(Grpc<Channel>, PathAndQuery) -> F + Send + 'a,
-        on_overtaken: impl FnOnce(backend::Reply<'a, Result<A, Status>>) + Send,
+        on_overtaken: impl FnOnce(BoxFuture<'a, Result<A, Status>>) + Send,
     ) -> Outcome<A> {
         let used = lock(&self.in_use).clone();
         let (route, connection) = (used.route, &used.connection);
@@ -153,7 +155,7 @@ impl Router {
         }
         let response = tokio::select! { biased;
             response = self.latency.measure(&clock, &mut call) => Some(response),
-            () = self.request_lost(&used, limit) => None,
+            () = self.request_lost(cx, &used, limit) => None,
         };
         if needs_quorum && response.is_some() {
             *lock(&self.silent_since) = None;

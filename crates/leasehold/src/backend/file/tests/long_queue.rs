@@ -4,6 +4,7 @@ use super::{
     super::{Dropped, loaded::Caller},
     *,
 };
+use crate::backend::CallContext;
 
 const WAITERS: usize = 200;
 
@@ -12,7 +13,10 @@ async fn fill(peer: &Peer, mode: Mode) -> Vec<Request> {
     for _ in 0..WAITERS {
         let mut request = peer.request("a");
         (request.mode, request.wait) = (mode, Some(Wait::new(0, None, AN_HOUR)));
-        peer.file.acquire(&request).await.unwrap();
+        peer.file
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap();
         waiters.push(request);
     }
     waiters
@@ -50,7 +54,12 @@ async fn a_waiter_far_from_the_head_keeps_its_place_and_can_leave() {
     let mut ticket = None;
     for _ in 0..2 {
         waiters[150].wait = Some(Wait::new(1, ticket, AN_HOUR));
-        let Attempt::Queued(queued) = peer.file.acquire(&waiters[150]).await.unwrap() else {
+        let Attempt::Queued(queued) = peer
+            .file
+            .acquire(CallContext::NORMAL, &waiters[150])
+            .await
+            .unwrap()
+        else {
             panic!("it waits");
         };
         assert!(ticket.is_some() || queued.place == 150, "{queued:?}");

@@ -8,12 +8,15 @@ use tokio::time::timeout;
 
 use super::{
     super::{
-        Attempt, Backend, ClientId, Event, Events, Failure, HolderKind, Name, Owner, Released,
-        Renewal, Renewed, Request, Sent, Status,
+        Attempt, Backend, ClientId, Event, Failure, HolderKind, Name, Owner, Released, Renewal,
+        Renewed, Request, Sent, Status,
     },
     Config, File, schema,
 };
-use crate::random::Random;
+use crate::{
+    backend::{Attachment, CallContext, ClientHandle},
+    random::Random,
+};
 
 mod long_queue;
 mod open;
@@ -52,18 +55,18 @@ impl Home {
 struct Peer {
     file: Arc<File>,
     client: ClientId,
-    events: Events,
+    attachment: Attachment,
 }
 
 impl Peer {
     async fn open(config: Config) -> Self {
         let file = Arc::new(File::open(config).await.unwrap());
         let client = ClientId::new(Random::system().bits());
-        let events = file.attach(&client);
+        let attachment = file.attach(ClientHandle::new(client.clone()));
         Self {
             file,
             client,
-            events,
+            attachment,
         }
     }
 
@@ -80,7 +83,12 @@ impl Peer {
     /// Takes what must be free.
     async fn take(&self, name: &str) -> (Request, Grant) {
         let request = self.request(name);
-        match self.file.acquire(&request).await.unwrap() {
+        match self
+            .file
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap()
+        {
             Attempt::Granted(grant) => (request, grant),
             other => panic!("{other:?}"),
         }
@@ -90,7 +98,12 @@ impl Peer {
     async fn queue(&self, name: &str) -> (Request, Queued) {
         let mut request = self.request(name);
         request.wait = Some(Wait::new(3, None, AN_HOUR));
-        match self.file.acquire(&request).await.unwrap() {
+        match self
+            .file
+            .acquire(CallContext::NORMAL, &request)
+            .await
+            .unwrap()
+        {
             Attempt::Queued(queued) => (request, queued),
             other => panic!("{other:?}"),
         }
@@ -98,27 +111,41 @@ impl Peer {
 
     async fn release(&self, request: &Request) -> Released {
         let (name, owner) = (&request.name, &request.owner);
-        self.file.release(name, owner, None).await.unwrap()
+        self.file
+            .release(CallContext::NORMAL, name, owner, None)
+            .await
+            .unwrap()
     }
 
     async fn status(&self, name: &str) -> Status {
-        self.file.inspect(&Name::new(name).unwrap()).await.unwrap()
+        self.file
+            .inspect(CallContext::NORMAL, &Name::new(name).unwrap())
+            .await
+            .unwrap()
     }
 
     async fn event(&mut self) -> Event {
-        timeout(LONG, self.events.recv()).await.unwrap().unwrap()
+        timeout(LONG, self.attachment.events.recv())
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     /// Asks again and again, as a driver does, until it is granted.
     async fn ask_until_granted(&mut self, request: &Request) -> Grant {
         let asking = async {
             loop {
-                let change_in = match self.file.acquire(request).await.unwrap() {
+                let change_in = match self
+                    .file
+                    .acquire(CallContext::NORMAL, request)
+                    .await
+                    .unwrap()
+                {
                     Attempt::Granted(grant) => return grant,
                     Attempt::Queued(queued) => queued.change_in,
                     other => panic!("{other:?}"),
                 };
-                let _ = timeout(change_in, self.events.recv()).await;
+                let _ = timeout(change_in, self.attachment.events.recv()).await;
             }
         };
         timeout(LONG, asking).await.unwrap()

@@ -171,7 +171,10 @@ async fn a_restart_of_the_machine_frees_every_lease_and_tokens_go_on() {
     clock.leap(AN_HOUR);
     let a = Peer::open(booted(&home, "one", &clock)).await;
     let (request, before) = a.take("x").await;
-    a.file.detach(&renewal(&request, before)).await.unwrap();
+    a.file
+        .detach(CallContext::NORMAL, &renewal(&request, before))
+        .await
+        .unwrap();
     let failure = refusal(booted(&home, "two", &clock)).await;
     assert!(failure.message().contains("boot id"), "{failure}");
     assert_eq!(a.status("x").await.holders.len(), 1);
@@ -200,11 +203,14 @@ async fn a_minimum_hold_survives_a_restart_by_the_wall_clock() {
                 Ttl::DEFAULT,
             );
             request.min_hold = Some(AN_HOUR * 10);
-            a.file.acquire(&request).await.unwrap();
+            a.file.acquire(CallContext::NORMAL, &request).await.unwrap();
             if name == "released" {
-                let release = a
-                    .file
-                    .release(&request.name, &request.owner, request.min_hold);
+                let release = a.file.release(
+                    CallContext::NORMAL,
+                    &request.name,
+                    &request.owner,
+                    request.min_hold,
+                );
                 release.await.unwrap();
             }
         }
@@ -242,7 +248,10 @@ async fn a_minimum_hold_runs_down_over_restarts_although_the_wall_clock_is_behin
             let name = Name::new("job").unwrap();
             let mut request = Request::new(name, peer.owner(), Mode::Exclusive, Ttl::DEFAULT);
             request.min_hold = Some(AN_HOUR * 10);
-            peer.file.acquire(&request).await.unwrap();
+            peer.file
+                .acquire(CallContext::NORMAL, &request)
+                .await
+                .unwrap();
         }
         if hours > 0 {
             clock.leap(AN_HOUR * hours);
@@ -263,7 +272,10 @@ async fn a_restart_is_noticed_by_the_second_to_come_too() {
     clock.leap(AN_HOUR);
     let a = Peer::open(booted(&home, "one", &clock)).await;
     let (request, grant) = a.take("x").await;
-    a.file.detach(&renewal(&request, grant)).await.unwrap();
+    a.file
+        .detach(CallContext::NORMAL, &renewal(&request, grant))
+        .await
+        .unwrap();
     drop(a);
 
     let other = Connection::open(home.path()).unwrap();
@@ -285,7 +297,10 @@ async fn another_boot_id_alone_ends_no_lease() {
     let clock = Clock::virtual_time();
     let a = Peer::open(booted(&home, "one", &clock)).await;
     let (request, grant) = a.take("x").await;
-    a.file.detach(&renewal(&request, grant)).await.unwrap();
+    a.file
+        .detach(CallContext::NORMAL, &renewal(&request, grant))
+        .await
+        .unwrap();
     drop(a);
 
     let failure = refusal(booted(&home, "two", &clock)).await;
@@ -304,7 +319,10 @@ async fn a_stepped_wall_clock_and_another_boot_id_end_no_lease() {
     let clock = Clock::virtual_time();
     let a = Peer::open(booted(&home, "one", &clock)).await;
     let (request, grant) = a.take("x").await;
-    a.file.detach(&renewal(&request, grant)).await.unwrap();
+    a.file
+        .detach(CallContext::NORMAL, &renewal(&request, grant))
+        .await
+        .unwrap();
     let _bound = a.take("y").await;
     drop(a);
     Connection::open(home.path())
@@ -347,7 +365,7 @@ async fn leftovers_of_the_dead_are_swept_at_the_next_opening() {
     for number in 0..20 {
         let _ = a.take(&format!("n{number}")).await;
     }
-    let copy = a.file.session().unwrap();
+    let copy = a.attachment.session().unwrap();
     drop(a);
     drop(copy);
     let sessions = home.0.path().join("locks.db.d");

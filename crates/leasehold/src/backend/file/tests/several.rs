@@ -55,7 +55,7 @@ async fn a_copy_of_the_session_keeps_the_locks_of_a_dead_process() {
     let home = Home::new();
     let (a, b) = (home.open().await, home.open().await);
     let (_, grant) = a.take("x").await;
-    let guard = a.file.session().unwrap();
+    let guard = a.attachment.session().unwrap();
     drop(a);
     assert_eq!(b.status("x").await.holders[0].token, Some(grant.token));
     drop(guard);
@@ -71,9 +71,12 @@ async fn a_waiter_whose_process_died_is_not_handed_the_lock_for_its_session_s_sa
     let mut silent = b.request("x");
     // Longer than a machine with much else to do takes until the release.
     silent.wait = Some(Wait::new(0, None, Duration::from_secs(5)));
-    std::assert_matches!(b.file.acquire(&silent).await.unwrap(), Attempt::Queued(_));
+    std::assert_matches!(
+        b.file.acquire(CallContext::NORMAL, &silent).await.unwrap(),
+        Attempt::Queued(_)
+    );
     let (next, _) = c.queue("x").await;
-    let copy = b.file.session().unwrap();
+    let copy = b.attachment.session().unwrap();
     drop(b);
     a.release(&held).await;
     assert!(c.status("x").await.is_free());
@@ -81,7 +84,7 @@ async fn a_waiter_whose_process_died_is_not_handed_the_lock_for_its_session_s_sa
     c.ask_until_granted(&next).await;
     drop(copy);
     // It may have been told once more to ask; nobody handed the lock over.
-    while let Ok(event) = c.events.try_recv() {
+    while let Ok(event) = c.attachment.events.try_recv() {
         std::assert_matches!(event, Event::Again { .. });
     }
 }
@@ -101,11 +104,18 @@ async fn detached_leases_and_minimum_holds_outlive_the_process() {
     let home = Home::new();
     let a = home.open().await;
     let (detached, grant) = a.take("detached").await;
-    let answer = a.file.detach(&renewal(&detached, grant)).await.unwrap();
+    let answer = a
+        .file
+        .detach(CallContext::NORMAL, &renewal(&detached, grant))
+        .await
+        .unwrap();
     assert_eq!(answer, Renewed::Renewed(ttl()));
     let mut kept = a.request("kept");
     kept.min_hold = Some(AN_HOUR);
-    std::assert_matches!(a.file.acquire(&kept).await.unwrap(), Attempt::Granted(_));
+    std::assert_matches!(
+        a.file.acquire(CallContext::NORMAL, &kept).await.unwrap(),
+        Attempt::Granted(_)
+    );
     let _bound = a.take("bound").await;
     drop(a);
 
@@ -113,7 +123,11 @@ async fn detached_leases_and_minimum_holds_outlive_the_process() {
     assert_eq!(b.status("detached").await.holders.len(), 1);
     assert_eq!(b.status("kept").await.holders[0].kind, HolderKind::Kept);
     assert!(b.status("bound").await.is_free());
-    let renewed = b.file.renew(&[renewal(&detached, grant)]).await.answers;
+    let renewed = b
+        .file
+        .renew(CallContext::NORMAL, &[renewal(&detached, grant)])
+        .await
+        .answers;
     std::assert_matches!(renewed[..], [Ok(Renewed::Renewed(_))]);
     assert_eq!(b.release(&detached).await, Released::Released);
 }
@@ -144,7 +158,11 @@ async fn pages_follow_the_bytes_of_names_and_take_prefixes_literally() {
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let page = a.file.scan("n%_", after.as_ref()).await.unwrap();
+        let page = a
+            .file
+            .scan(CallContext::NORMAL, "n%_", after.as_ref())
+            .await
+            .unwrap();
         assert!(page.entries.len() <= 256);
         found.extend(page.entries.into_iter().map(|status| status.name));
         after = page.next;
@@ -167,7 +185,7 @@ async fn a_dropped_call_keeps_its_place_before_later_ones() {
     for _ in 0..50 {
         let request = a.request("x");
         {
-            let mut asked = std::pin::pin!(a.file.acquire(&request));
+            let mut asked = std::pin::pin!(a.file.acquire(CallContext::NORMAL, &request));
             let polled = std::future::poll_fn(|context| {
                 std::task::Poll::Ready(asked.as_mut().poll(context).is_ready())
             });
@@ -189,7 +207,11 @@ async fn a_long_queue_is_written_and_served_in_order() {
     }
     // One in the middle leaves, one is heard from again.
     b.release(&waiting.remove(50)).await;
-    let again = b.file.acquire(&waiting[70]).await.unwrap();
+    let again = b
+        .file
+        .acquire(CallContext::NORMAL, &waiting[70])
+        .await
+        .unwrap();
     std::assert_matches!(again, Attempt::Queued(queued) if queued.place == 70);
     let values: Vec<_> = waiting.iter().map(|it| it.owner.to_string()).collect();
     let status = b.status("x").await;

@@ -26,7 +26,11 @@ async fn a_process_stopped_inside_the_gate_is_named_and_what_waited_never_happen
     fs::write(&gate_path, "      4321\n").unwrap();
 
     let request = a.request("x");
-    let failure = a.file.acquire(&request).await.unwrap_err();
+    let failure = a
+        .file
+        .acquire(CallContext::NORMAL, &request)
+        .await
+        .unwrap_err();
     assert_eq!(failure.kind(), ErrorKind::Unavailable);
     assert_eq!(failure.sent(), Sent::No);
     assert!(failure.message().contains("locks.db.gate"), "{failure}");
@@ -35,14 +39,16 @@ async fn a_process_stopped_inside_the_gate_is_named_and_what_waited_never_happen
         .await
         .unwrap_err();
     assert!(failure.message().contains("4321"), "{failure}");
-    assert!(a.file.ping().await.is_err());
+    assert!(a.file.ping(CallContext::NORMAL).await.is_err());
     // Looking needs no gate.
     assert!(a.status("x").await.is_free());
 
     gate.unlock().unwrap();
-    timeout(LONG, async { while a.file.ping().await.is_err() {} })
-        .await
-        .unwrap();
+    timeout(LONG, async {
+        while a.file.ping(CallContext::NORMAL).await.is_err() {}
+    })
+    .await
+    .unwrap();
     assert!(a.status("x").await.is_free());
     let _ = a.take("x").await;
 }
@@ -54,8 +60,12 @@ async fn another_program_that_writes_for_long_is_waited_for() {
     let other = Connection::open(home.path()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let request = a.request("x");
-    let mut asked =
-        pin!(async { tokio::join!(a.file.acquire(&request), File::open(home.config())) });
+    let mut asked = pin!(async {
+        tokio::join!(
+            a.file.acquire(CallContext::NORMAL, &request),
+            File::open(home.config())
+        )
+    });
     let a_while = Duration::from_millis(1500);
     assert!(timeout(a_while, &mut asked).await.is_err());
     other.execute_batch("ROLLBACK").unwrap();
@@ -72,7 +82,7 @@ async fn another_program_that_writes_for_too_long_is_named() {
     let other = Connection::open(home.path()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let request = a.request("x");
-    let acquired = a.file.acquire(&request).await;
+    let acquired = a.file.acquire(CallContext::NORMAL, &request).await;
     let opened = File::open(home.config().with_connect_limit(limit)).await;
     for failure in [acquired.unwrap_err(), opened.unwrap_err()] {
         assert_eq!(failure.kind(), ErrorKind::Unavailable);
@@ -90,10 +100,18 @@ async fn a_removed_session_file_ends_the_session_and_says_so() {
     let (request, grant) = a.take("x").await;
     let sessions = home.0.path().join("locks.db.d");
     fs::remove_dir_all(&sessions).unwrap();
-    let renewed = a.file.renew(&[renewal(&request, grant)]).await.answers;
+    let renewed = a
+        .file
+        .renew(CallContext::NORMAL, &[renewal(&request, grant)])
+        .await
+        .answers;
     assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
     assert_eq!(a.event().await, Event::SessionLost);
-    let failure = a.file.acquire(&a.request("y")).await.unwrap_err();
+    let failure = a
+        .file
+        .acquire(CallContext::NORMAL, &a.request("y"))
+        .await
+        .unwrap_err();
     assert!(failure.message().contains("session"), "{failure}");
     assert!(b.status("x").await.is_free());
     drop((a, b));
@@ -110,12 +128,20 @@ async fn a_removed_database_stops_those_who_had_it_open() {
     }
     let b = open_after_loss(&home, &mut a).await;
     let _ = b.take("x").await;
-    let failure = a.file.acquire(&request).await.unwrap_err();
+    let failure = a
+        .file
+        .acquire(CallContext::NORMAL, &request)
+        .await
+        .unwrap_err();
     assert!(
         failure.message().contains("removed or replaced"),
         "{failure}"
     );
-    let failure = a.file.inspect(&request.name).await.unwrap_err();
+    let failure = a
+        .file
+        .inspect(CallContext::NORMAL, &request.name)
+        .await
+        .unwrap_err();
     assert!(!failure.is_transient(), "{failure}");
 }
 
@@ -134,7 +160,11 @@ async fn a_holder_is_told_before_a_replaced_database_can_be_opened() {
         "the event is still unread"
     );
     let _b = open_after_loss(&home, &mut a).await;
-    let renewed = a.file.renew(&[renewal(&request, grant)]).await.answers;
+    let renewed = a
+        .file
+        .renew(CallContext::NORMAL, &[renewal(&request, grant)])
+        .await
+        .answers;
     assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
 }
 
@@ -166,7 +196,7 @@ async fn a_panic_on_the_writer_thread_fails_only_its_callers() {
     let failure = call.await.unwrap_err();
     assert!(!failure.is_transient(), "{failure}");
     for _ in 0..200 {
-        a.file.ping().await.unwrap();
+        a.file.ping(CallContext::NORMAL).await.unwrap();
     }
 }
 
@@ -187,7 +217,11 @@ async fn a_broken_row_fails_its_name_alone() {
     other
         .execute_batch("UPDATE holders SET owner = 'nonsense'")
         .unwrap();
-    let failure = a.file.acquire(&a.request("x")).await.unwrap_err();
+    let failure = a
+        .file
+        .acquire(CallContext::NORMAL, &a.request("x"))
+        .await
+        .unwrap_err();
     assert_eq!(failure.kind(), ErrorKind::Protocol);
     let _ = a.take("y").await;
 }
@@ -235,7 +269,7 @@ async fn a_call_that_nothing_stands_in_the_way_of_needs_no_other_thread() {
     let _ = a.take("first").await;
     let mut is_done_at_once = || {
         let request = a.request("x");
-        let attempt = pin!(a.file.acquire(&request)).poll(&mut context);
+        let attempt = pin!(a.file.acquire(CallContext::NORMAL, &request)).poll(&mut context);
         matches!(attempt, Poll::Ready(Ok(Attempt::Granted(_))))
     };
     let at_once = async {

@@ -57,7 +57,7 @@ async fn log_in(options: MySqlConnectOptions, reply: &[u8]) -> Result<Connection
         }
     };
     let endpoint = endpoint(&options);
-    let ticket = Ticket::new(&Default::default(), listener.local_addr().unwrap());
+    let ticket = Ticket::new(&Default::default(), listener.local_addr().unwrap(), false);
     tokio::select! { biased;
         opened = Connection::open(&endpoint, Some(&ticket)) => opened,
         never = serve => never,

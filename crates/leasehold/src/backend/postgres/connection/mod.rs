@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure, Reply, Sent,
+        BoxFuture, Failure, Sent,
         common::{password, user::LoginUser},
         hedge,
     },
@@ -44,7 +44,7 @@ pub(super) const LABEL: &str = "/* leasehold ";
 pub(crate) struct Connection {
     client: Arc<Client>,
     /// The reply to the last query, until it has arrived.
-    pending: Option<Reply<'static, Result<Vec<SimpleQueryMessage>, tokio_postgres::Error>>>,
+    pending: Option<BoxFuture<'static, Result<Vec<SimpleQueryMessage>, tokio_postgres::Error>>>,
     io: Io,
     /// Statements without rows, which each query ends with until one has committed.
     deferred: String,

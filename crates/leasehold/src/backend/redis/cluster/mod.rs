@@ -18,7 +18,7 @@ use super::{
     script::Call,
 };
 use crate::{
-    backend::{Failure, Sent, hedge::Context},
+    backend::{CallContext, Failure, Sent},
     task::{JoinSet, spawn},
 };
 
@@ -72,13 +72,13 @@ impl Fault {
     }
 }
 
-/// The failure of a call that is at home nowhere for now.
-fn unsettled(fault: Fault) -> Failure {
+/// The fault of a call that is at home nowhere for now.
+fn unsettled(fault: Fault) -> Fault {
     match fault {
         Fault::Refused(error) if Elsewhere::read(&error).is_some() => {
-            Failure::unavailable(format!("the slot is being migrated: {error}"))
+            Failure::unavailable(format!("the slot is being migrated: {error}")).into()
         }
-        fault => fault.into(),
+        fault => fault,
     }
 }
 
@@ -93,8 +93,8 @@ impl Cluster {
             let slots = Arc::new(SlotMap::find(config, router).await?);
             let mut connecting = JoinSet::new();
             for node in slots.nodes() {
-                let connected = async move { node.manager.connection().await.map(drop) };
-                connecting.spawn(Context::connecting(limit).scope(connected));
+                let cx = CallContext::connecting(limit);
+                connecting.spawn(async move { node.manager.connection(&cx).await.map(drop) });
             }
             let mut failure = Failure::unavailable("no primary of the cluster has a slot");
             while let Some(connected) = connecting.join_next().await {
@@ -125,15 +125,19 @@ impl Cluster {
     }
 
     /// The connection to the primary that has `key`.
-    pub(super) async fn connection(&self, key: &str) -> Result<Arc<Connection>, Failure> {
-        Ok(self.reach(slot::of(key.as_bytes())).await?.1)
+    pub(super) async fn connection(
+        &self,
+        cx: &CallContext,
+        key: &str,
+    ) -> Result<Arc<Connection>, Failure> {
+        Ok(self.reach(cx, slot::of(key.as_bytes())).await?.1)
     }
 
     /// Pings all primaries at once: the connections to those that respond, and a failure that
     /// names the others.
-    pub(super) async fn probe(&self) -> (Vec<Arc<Connection>>, Option<Failure>) {
+    pub(super) async fn probe(&self, cx: &CallContext) -> (Vec<Arc<Connection>>, Option<Failure>) {
         // The pings say more than its failure.
-        let _ = self.slots.refreshed().await;
+        let _ = self.slots.refreshed(cx).await;
         let (config, nodes) = (self.slots.config(), self.slots.nodes());
         // Leaves the caller time to use those that respond.
         let limit = config.call_timeout / 5 * 2;
@@ -141,7 +145,7 @@ impl Cluster {
         for node in &nodes {
             let (node, clock) = (Arc::clone(node), config.clock.clone());
             let ping = async move {
-                let connection = node.manager.connection().await?;
+                let connection = node.manager.connection(CallContext::NORMAL).await?;
                 match connection.ask(&redis::cmd("PING")).await {
                     Err(Fault::Disconnected(failure)) => Err(failure),
                     _ => Ok(connection),
@@ -184,14 +188,14 @@ impl Cluster {
     }
 
     /// Runs a script where its keys are, for a moment also while they move.
-    pub(super) async fn run(&self, call: &Call) -> Result<Value, Failure> {
+    pub(super) async fn run(&self, cx: &CallContext, call: &Call) -> Result<Value, Fault> {
         const BASE: Duration = Duration::from_millis(5);
         const CAP: Duration = Duration::from_millis(100);
         let config = self.slots.config();
         let until = config.clock.now().after(PATIENCE);
         let mut backoff = Backoff::new(BASE, CAP);
         loop {
-            match self.run_once(call).await {
+            match self.run_once(cx, call).await {
                 Err(fault) if fault.is_elsewhere() && config.clock.now() < until => {
                     let pause = backoff.next(config.random.bits());
                     config
@@ -205,20 +209,20 @@ impl Cluster {
     }
 
     /// Runs a script where its keys are, and sends it after them once.
-    pub(super) async fn run_once(&self, call: &Call) -> Result<Value, Fault> {
+    pub(super) async fn run_once(&self, cx: &CallContext, call: &Call) -> Result<Value, Fault> {
         let slot = slot::of(call.key());
-        let answer = self.run_at(slot, call).await;
+        let answer = self.run_at(cx, slot, call).await;
         let Err(Fault::Refused(error)) = &answer else {
             return answer;
         };
         match Elsewhere::read(error) {
             Some(Elsewhere::Moved(there)) => {
                 self.slots.moved(slot, &there);
-                self.run_at(slot, call).await
+                self.run_at(cx, slot, call).await
             }
             Some(Elsewhere::Ask(there)) => {
                 let node = self.slots.at(slot, &there);
-                node.accept(node.manager.connection().await?.run_asking(call).await)
+                node.accept(node.manager.connection(cx).await?.run_asking(call).await)
             }
             Some(Elsewhere::Between) => {
                 self.slots.doubt();
@@ -228,19 +232,20 @@ impl Cluster {
         }
     }
 
-    async fn run_at(&self, slot: u16, call: &Call) -> Result<Value, Fault> {
-        let (node, connection) = self.reach(slot).await?;
+    async fn run_at(&self, cx: &CallContext, slot: u16, call: &Call) -> Result<Value, Fault> {
+        let (node, connection) = self.reach(cx, slot).await?;
         node.accept(connection.run(call).await)
     }
 
     /// Runs scripts, in one go at each primary; one result for each.
     pub(super) async fn run_all(
         &self,
+        cx: &CallContext,
         calls: Vec<Call>,
         timeouts: Timeouts,
-    ) -> Vec<Result<Value, Failure>> {
-        if let Err(failure) = self.slots.refreshed().await {
-            return vec![Err(failure); calls.len()];
+    ) -> Vec<Result<Value, Fault>> {
+        if let Err(failure) = self.slots.refreshed(cx).await {
+            return vec![Err(failure.into()); calls.len()];
         }
         let calls: Arc<[Call]> = calls.into();
         let mut answers: Vec<Result<Value, Fault>> = Vec::new();
@@ -253,7 +258,8 @@ impl Cluster {
         let mut nodes = vec![None; calls.len()];
         for _ in 0..PASSES {
             for (index, node, answer) in self.run_some(&calls, &left, timeouts).await {
-                (nodes[index], answers[index]) = (node, answer);
+                nodes[index] = node;
+                answers[index] = answer;
             }
             left.retain(|&index| match &answers[index] {
                 Err(Fault::Refused(error)) => match Elsewhere::read(error) {
@@ -271,7 +277,8 @@ impl Cluster {
         }
         // Few: their slots are on the move at this moment.
         for index in left {
-            (nodes[index], answers[index]) = (None, self.run_once(&calls[index]).await);
+            answers[index] = self.run_once(cx, &calls[index]).await;
+            nodes[index] = None;
         }
         // Only now: a primary may have been replaced while another shard was awaited.
         let answers = answers
@@ -307,7 +314,7 @@ impl Cluster {
             let calls = Arc::clone(calls);
             asked.spawn(async move {
                 let some: Vec<&Call> = group.iter().map(|&index| &calls[index]).collect();
-                let answers = match node.manager.connection().await {
+                let answers = match node.manager.connection(CallContext::NORMAL).await {
                     Ok(connection) => connection.run_all(&some, timeouts).await,
                     Err(failure) => vec![Err(Fault::Disconnected(failure)); group.len()],
                 };
@@ -324,14 +331,18 @@ impl Cluster {
 
     /// The primary that has the slot, and the connection to it. When that fails, another
     /// may have taken its place.
-    async fn reach(&self, slot: u16) -> Result<(Arc<Node>, Arc<Connection>), Failure> {
+    async fn reach(
+        &self,
+        cx: &CallContext,
+        slot: u16,
+    ) -> Result<(Arc<Node>, Arc<Connection>), Failure> {
         if self.watcher.is_finished() {
             return Err(Failure::panicked());
         }
-        self.slots.refreshed().await?;
+        self.slots.refreshed(cx).await?;
         loop {
             let (_, node) = self.slots.owner(slot)?;
-            match node.manager.connection().await {
+            match node.manager.connection(cx).await {
                 Err(failure) => {
                     self.slots.doubt();
                     if Arc::ptr_eq(&node, &self.slots.owner(slot)?.1) {

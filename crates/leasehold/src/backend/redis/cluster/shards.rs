@@ -3,13 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Cluster, slot};
-use crate::backend::{Failure, Renewed, Replies, redis::connection::Fault};
+use crate::backend::{CallContext, Failure, Renewed, Replies, redis::connection::Fault};
 
 impl Cluster {
     /// Calls `renew` with the positions of each shard's `keys`. Once a shard has responded, the others
     /// get the `slack`, or as long again as that took. Then they are late.
     pub(in crate::backend::redis) async fn by_shard<'a, F>(
         &self,
+        cx: &CallContext,
         keys: &[String],
         slack: Duration,
         renew: impl Fn(&[usize]) -> F + Send,
@@ -17,7 +18,7 @@ impl Cluster {
     where
         F: Future<Output = Vec<Result<Renewed, Failure>>> + Send + 'a,
     {
-        if let Err(failure) = self.slots.refreshed().await {
+        if let Err(failure) = self.slots.refreshed(cx).await {
             return vec![Err(failure); keys.len()].into();
         }
         let owner = |key: &String| self.slots.owner(slot::of(key.as_bytes())).ok();

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure,
+        CallContext, Event, Failure,
         common::stall,
         hedge,
         redis::{
@@ -138,14 +138,14 @@ impl SlotMap {
     }
 
     /// Waits until the map has been read since the client was last idle.
-    pub(super) async fn refreshed(&self) -> Result<(), Failure> {
+    pub(super) async fn refreshed(&self, cx: &CallContext) -> Result<(), Failure> {
         if !self.is_stale.load(Ordering::SeqCst) {
             return Ok(());
         }
         let mut polled = self.polled.subscribe();
         self.doubt();
         if self.is_stale.load(Ordering::SeqCst) {
-            let limit = hedge::Context::current().timeout(self.config.call_timeout);
+            let limit = cx.timeout(self.config.call_timeout);
             Box::pin(self.config.clock.within(limit, polled.changed())).await;
         }
         let silent = || Failure::unavailable("no cluster node responds");
@@ -167,7 +167,7 @@ impl SlotMap {
     /// The newest view of the known primaries. Any single one may have been cut off and replaced.
     async fn ask_primaries(&self) -> Option<View> {
         let ask = |node: Arc<Node>| async move {
-            let connection = node.manager.connection().await.ok()?;
+            let connection = node.manager.connection(CallContext::NORMAL).await.ok()?;
             read(&connection.ask_all(&questions()).await.ok()?, &node.address).ok()
         };
         let mut asked: JoinSet<_> = self.nodes().into_iter().map(ask).collect();

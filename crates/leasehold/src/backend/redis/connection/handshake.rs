@@ -7,7 +7,7 @@ use std::sync::{
 
 use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 
-use super::{Missing, RawConnection, epoch::Epoch};
+use super::{Missing, RawConnection};
 use crate::{
     backend::{
         Cause, Failure, Sent,
@@ -16,6 +16,7 @@ use crate::{
         redis::{
             config::{Config, Protocol},
             failure, findings,
+            recovery::Epoch,
             replication::ReplicaCounts,
             reply::{array, field, number, string},
             script::{Call, scripts},
@@ -36,12 +37,12 @@ pub(in crate::backend::redis) struct ServerInfo {
     pub(super) tells_role: bool,
     pub(super) can_evict: bool,
     /// The epoch, if the server has already noted this process.
-    pub(super) epoch: Option<Epoch>,
+    pub(in crate::backend::redis) epoch: Option<Epoch>,
     /// The server has yet to be told that this client has lost another process in an outage.
-    pub(super) is_witness: Arc<AtomicBool>,
+    pub(in crate::backend::redis) is_witness: Arc<AtomicBool>,
     /// They outlast a connection to the same process.
     pub(in crate::backend::redis) replica_counts: Arc<ReplicaCounts>,
-    pub(super) stalls: Arc<StallDetector>,
+    pub(in crate::backend::redis) stalls: Arc<StallDetector>,
 }
 
 /// Checks that the server is a primary that can carry locks, and loads the scripts that it lacks.
@@ -198,7 +199,7 @@ pub(super) async fn ask_missing(
     }
 }
 
-pub(super) fn is_noscript(reply: &Value) -> bool {
+pub(in crate::backend::redis) fn is_noscript(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if error.code() == "NOSCRIPT")
 }
 

@@ -2,22 +2,21 @@
 //!
 //! While the client is idle, the task neither reconnects nor polls the Sentinels.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::backoff::Backoff;
-use tokio::sync::{Notify, futures::Notified};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     Connection,
     handshake::{self, ServerInfo},
+    state::{SharedState, State},
 };
 use crate::{
     backend::{
-        Activity, Cause, Event, Failure, Sent, hedge,
+        CallContext, Cause, Event, Failure, Sent,
+        common::activity::Activity,
+        hedge,
         redis::{config::Config, push::Router, sentinel::Watch},
     },
     clock::Clock,
@@ -100,21 +99,23 @@ impl ConnectionManager {
 
     /// The connection, when there is one. During a reconnect this waits for one more
     /// attempt and then says why there is none.
-    pub(in crate::backend::redis) async fn connection(&self) -> Result<Arc<Connection>, Failure> {
+    pub(in crate::backend::redis) async fn connection(
+        &self,
+        cx: &CallContext,
+    ) -> Result<Arc<Connection>, Failure> {
         match self.current() {
             Some(connection) => Ok(connection),
             // On the heap: each request would carry room for it.
-            None => Box::pin(self.reconnected()).await.inspect_err(|_| {
+            None => Box::pin(self.reconnected(cx)).await.inspect_err(|_| {
                 self.router.recovery.iter().for_each(|it| it.call_failed());
             }),
         }
     }
 
-    async fn reconnected(&self) -> Result<Arc<Connection>, Failure> {
-        let (mut seen, calls) = (None, self.activity.calls());
-        let context = hedge::Context::current();
-        let mut limit = context.timeout(self.call_timeout);
-        if let (Some(send_by), State::Down(..)) = (context.send_by, self.shared.state()) {
+    async fn reconnected(&self, cx: &CallContext) -> Result<Arc<Connection>, Failure> {
+        let (mut seen, calls) = (None, self.activity.clients().calls());
+        let mut limit = cx.timeout(self.call_timeout);
+        if let (Some(send_by), State::Down(..)) = (cx.send_by(), self.shared.state()) {
             limit = limit.min(send_by - self.clock.now());
         }
         let found = self.clock.within(limit, async {
@@ -266,7 +267,7 @@ impl Reconnector {
                 self.rest().await;
                 backoff.reset();
             }
-            let calls = self.config.activity.calls();
+            let calls = self.config.activity.clients().calls();
             let opened = async {
                 let connection = match successor.take() {
                     Some(connection) => connection,
@@ -333,7 +334,7 @@ impl Reconnector {
                     self.shared.set(State::Connecting);
                     self.rest().await;
                 }
-                let calls = activity.calls();
+                let calls = activity.clients().calls();
                 let confirmed = match sentinels.primary().await {
                     Ok(primary) if primary != connection.address => return,
                     Ok(_) => self.resubscribe(connection).await,
@@ -435,65 +436,5 @@ impl Drop for Reconnector {
         } else {
             State::Ended
         });
-    }
-}
-
-/// Whether there is a connection.
-#[derive(Clone, Debug)]
-enum State {
-    Up(Arc<Connection>),
-    /// No attempt has failed since the connection ended, or since the client was idle.
-    Connecting,
-    /// How many attempts have failed, and the transient cause of the last.
-    Down(u64, Failure),
-    /// How many calls had begun before the last attempt, and why it was refused.
-    Refused(u64, Failure),
-    /// There will be none any more.
-    Ended,
-}
-
-/// The state, and who waits for another. Unlike a watch channel it wakes them in the order in
-/// which they began to wait, so that who asked first is served first, in a simulation too.
-#[derive(Debug)]
-struct SharedState {
-    state: Mutex<State>,
-    changed: Notify,
-    /// A call has begun since the last refusal.
-    called: Notify,
-}
-
-impl SharedState {
-    fn new(state: State) -> Self {
-        Self {
-            state: Mutex::new(state),
-            changed: Notify::new(),
-            called: Notify::new(),
-        }
-    }
-
-    fn state(&self) -> State {
-        self.lock().clone()
-    }
-
-    fn set(&self, state: State) {
-        // The old one is dropped when nobody is locked out by that.
-        let old = std::mem::replace(&mut *self.lock(), state);
-        drop(old);
-        self.changed.notify_waiters();
-    }
-
-    /// Gives the connection to no further request if it `is_unused`, in one step.
-    fn withdraw_if(&self, is_unused: impl FnOnce() -> bool) -> bool {
-        let mut state = self.lock();
-        is_unused().then(|| *state = State::Connecting).is_some()
-    }
-
-    /// The next change; to be taken before the state is looked at.
-    fn change(&self) -> Notified<'_> {
-        self.changed.notified()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

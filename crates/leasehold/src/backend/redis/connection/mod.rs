@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures_core::Stream as _;
+use leasehold_core::Instant;
 use redis::{
     Cmd, Pipeline, PushInfo, PushKind, RedisError, Value,
     aio::{MultiplexedConnection, PubSubSink, PubSubStream},
@@ -20,18 +21,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use self::transport::{Dialed, Stream};
 pub(super) use self::{
     commands::Missing,
+    handshake::{ServerInfo, is_noscript},
     manager::ConnectionManager,
     timeout::Timeouts,
     transport::{Dialer, RawConnection},
-};
-use self::{
-    grace::Grace,
-    handshake::{ServerInfo, is_noscript},
 };
 use super::{
     config::{Config, Protocol},
     failure, findings,
     push::Router,
+    recovery::Grace,
     replication::AckCounter,
     reply::data,
     topology::Address,
@@ -43,12 +42,11 @@ use crate::{
 };
 
 mod commands;
-mod epoch;
-mod grace;
 mod handshake;
 mod manager;
 mod probe;
 mod scripts;
+mod state;
 mod timeout;
 mod transport;
 
@@ -65,7 +63,7 @@ pub(super) struct Connection {
     subscribed: Mutex<HashMap<String, Arc<OnceCell<bool>>>>,
     pub(super) address: Address,
     pub(super) server: ServerInfo,
-    grace: Grace,
+    pub(super) grace: Grace,
     /// No more requests are sent. A child of `closed`.
     broken: CancellationToken,
     /// No more replies count.
@@ -90,6 +88,8 @@ pub(super) enum Fault {
     Refused(RedisError),
     /// The connection is gone.
     Disconnected(Failure),
+    /// It is an acquire, and was not sent, because the server's grace period lasts until then.
+    InGrace(Instant),
 }
 
 impl Fault {
@@ -118,6 +118,7 @@ impl From<Fault> for Failure {
         match fault {
             Fault::Refused(error) => failure::from_error(&error, Sent::No),
             Fault::Disconnected(failure) => failure,
+            Fault::InGrace(_) => Self::in_grace(),
         }
     }
 }

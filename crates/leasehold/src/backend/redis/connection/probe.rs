@@ -10,8 +10,7 @@ use redis::Value;
 
 use super::{Connection, handshake};
 use crate::backend::{
-    Event,
-    common::activity::Demand,
+    Demand, Event,
     redis::{
         config::Config,
         push::Router,
@@ -120,5 +119,5 @@ impl Connection {
 }
 
 fn is_holding(config: &Config) -> bool {
-    config.activity.stake() == Demand::Holding
+    config.activity.clients().stake() == Demand::Holding
 }

@@ -1,4 +1,5 @@
-//! Runs scripts on a connection, and sends those again that the server lacks.
+//! Sends scripts on a connection, and sends those again that the server lacks. Callers go through
+//! `recovery/requests.rs`, which applies the grace period first.
 
 use std::borrow::Borrow;
 
@@ -11,20 +12,8 @@ use crate::backend::{
 };
 
 impl Connection {
-    /// Runs a script, as far as a grace period allows.
-    pub(in crate::backend::redis) async fn run(&self, call: &Call) -> Result<Value, Fault> {
-        // On the heap: each request would carry room for it.
-        if self.grace.screen(&[call])
-            && let Some(period) = Box::pin(self.grace_period()).await?
-        {
-            let mut answers = Box::pin(self.run_in_grace(&period, &[call], Timeouts::CALL)).await?;
-            return answers.pop().unwrap_or(Ok(Value::Nil));
-        }
-        self.send(call).await
-    }
-
     /// Runs a script, by its hash if the server knows it.
-    pub(super) async fn send(&self, call: &Call) -> Result<Value, Fault> {
+    pub(in crate::backend::redis) async fn send(&self, call: &Call) -> Result<Value, Fault> {
         let end = match call.is_release() {
             true => &self.closed,
             false => &self.broken,
@@ -51,26 +40,8 @@ impl Connection {
         .await
     }
 
-    /// Runs scripts in one go; one result for each.
-    pub(in crate::backend::redis) async fn run_all<C: Borrow<Call> + Sync>(
-        &self,
-        calls: &[C],
-        timeouts: Timeouts,
-    ) -> Vec<Result<Value, Fault>> {
-        let answers = async {
-            if self.grace.screen(calls)
-                && let Some(period) = Box::pin(self.grace_period()).await?
-            {
-                return Box::pin(self.run_in_grace(&period, calls, timeouts)).await;
-            }
-            let replies = self.send_all(Pipeline::new(), calls, timeouts).await?;
-            Ok(self.answers(calls, replies).await)
-        };
-        (answers.await).unwrap_or_else(|fault| vec![Err(fault); calls.len()])
-    }
-
     /// The replies to `batch` and to the `calls` that follow it.
-    pub(super) async fn send_all<C: Borrow<Call> + Sync>(
+    pub(in crate::backend::redis) async fn send_all<C: Borrow<Call> + Sync>(
         &self,
         mut batch: Pipeline,
         calls: &[C],
@@ -87,7 +58,7 @@ impl Connection {
     }
 
     /// What the `replies` to `calls` mean. A script that the server lacks is sent again.
-    pub(super) async fn answers<C: Borrow<Call> + Sync>(
+    pub(in crate::backend::redis) async fn answers<C: Borrow<Call> + Sync>(
         &self,
         calls: &[C],
         replies: Vec<Value>,
@@ -107,13 +78,7 @@ impl Connection {
     }
 
     /// Runs a script at a member of a cluster that is about to get its slot.
-    pub(in crate::backend::redis) async fn run_asking(&self, call: &Call) -> Result<Value, Fault> {
-        let mut call = call.clone();
-        if self.grace.screen(&[&call])
-            && let Some(period) = self.grace_period().await?
-        {
-            call = period.admit(&call)?;
-        }
+    pub(in crate::backend::redis) async fn send_asking(&self, call: &Call) -> Result<Value, Fault> {
         let mut both = Pipeline::new();
         // By its text: the two go together, and cannot be followed by another try.
         both.cmd("ASKING").add_command(call.by_text());

@@ -12,7 +12,10 @@ use super::{
     Redis,
     connection::{Connection, Timeouts},
 };
-use crate::{backend::Failure, task::JoinSet};
+use crate::{
+    backend::{CallContext, Failure},
+    task::JoinSet,
+};
 
 mod acks;
 mod partition;
@@ -36,13 +39,17 @@ type Answers = Vec<Result<Renewed, Failure>>;
 
 impl Redis {
     /// The connection to the server that is about to give a lock, if the grant may need a proof.
-    pub(super) async fn giver(&self, name: &Name) -> Result<Option<Arc<Connection>>, Failure> {
+    pub(super) async fn giver(
+        &self,
+        cx: &CallContext,
+        name: &Name,
+    ) -> Result<Option<Arc<Connection>>, Failure> {
         if self.config.replicas == Replicas::Off && self.router.quorum.is_none() {
             return Ok(None);
         }
         // On the heap, as the other half: each request would carry room for it.
         let key = self.prefix().lock(name);
-        Box::pin(self.servers.connection(&key)).await.map(Some)
+        Box::pin(self.servers.connection(cx, &key)).await.map(Some)
     }
 
     /// Waits until replicas have what `giver` gave, if they are to have it. A failure says that too
@@ -95,7 +102,13 @@ impl Redis {
             _ => return renew().await,
         };
         // A renewal without a guard completes a hand-off or an adoption.
-        let has_guard = |it: &Renewal| self.config.activity.reclaim(&it.owner, false).is_some();
+        let has_guard = |it: &Renewal| {
+            self.config
+                .activity
+                .clients()
+                .reclaim(&it.owner, false)
+                .is_some()
+        };
         let is_grant = !renewals.iter().any(has_guard);
         let clock = &self.config.clock;
         let response = Timeouts::of(renewals).response;

@@ -18,11 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tower::{BoxError, Service};
 
 use crate::{
-    backend::{
-        Reply,
-        common::gate::Gate,
-        hedge::{self, Context},
-    },
+    backend::{BoxFuture, CallContext, common::gate::Gate, hedge},
     clock::Clock,
 };
 
@@ -48,6 +44,7 @@ pub(crate) struct Dials {
 #[derive(Clone)]
 pub(super) struct Request {
     pub(super) dials: Dials,
+    pub(super) cx: CallContext,
     /// Its dial has not been allowed to begin.
     is_queued: Arc<AtomicBool>,
     ended: CancellationToken,
@@ -69,9 +66,10 @@ impl Dials {
     }
 
     /// Limits the dials of `request`.
-    pub(crate) async fn scope<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(crate) async fn scope<T>(&self, cx: &CallContext, request: impl Future<Output = T>) -> T {
         let current = Request {
             dials: self.clone(),
+            cx: cx.clone(),
             is_queued: Arc::default(),
             ended: CancellationToken::new(),
         };
@@ -93,15 +91,11 @@ impl Request {
 
     /// Runs `dial` when it is allowed. Once the request has ended, it no longer begins, and has the
     /// connect timeout to finish.
-    async fn dial<T>(
-        self,
-        context: Context,
-        dial: impl Future<Output = Result<T, BoxError>>,
-    ) -> Result<T, BoxError> {
+    async fn dial<T>(self, dial: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
         let (dials, ended) = (&self.dials, &self.ended);
         self.is_queued.store(true, Relaxed);
         let admitted = async {
-            match context.is_urgent_repeat() {
+            match self.cx.is_urgent_repeat() {
                 true => (None, dials.reserve.acquire().await.ok()),
                 false => (Some(dials.gate.dial_limiter.acquire().await), None),
             }
@@ -135,7 +129,7 @@ where
 {
     type Response = S::Response;
     type Error = BoxError;
-    type Future = Reply<'static, Result<S::Response, BoxError>>;
+    type Future = BoxFuture<'static, Result<S::Response, BoxError>>;
 
     fn poll_ready(&mut self, _: &mut task::Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
@@ -144,7 +138,7 @@ where
     fn call(&mut self, host: Host) -> Self::Future {
         let dial = tower::ServiceExt::oneshot(self.0.clone(), host);
         match Request::current() {
-            Some(request) => Box::pin(request.dial(Context::current(), dial)),
+            Some(request) => Box::pin(request.dial(dial)),
             None => Box::pin(dial),
         }
     }
@@ -159,7 +153,7 @@ mod tests {
 
     /// How many seconds a dial without an answer lives, if its request ends after two. It is
     /// `None` for one that never begins.
-    async fn lifetime(dials: &Dials, context: Context) -> Option<u64> {
+    async fn lifetime(dials: &Dials, cx: &CallContext) -> Option<u64> {
         let (clock, begun) = (&dials.clock, dials.clock.now());
         let (begins, has_begun) = tokio::sync::oneshot::channel();
         let dial = async move {
@@ -168,10 +162,10 @@ mod tests {
         };
         let mut task = None;
         let request = async {
-            task = Some(spawn(Request::current().unwrap().dial(context, dial)));
+            task = Some(spawn(Request::current().unwrap().dial(dial)));
             clock.sleep_until(begun.after(hedge::DELAY * 2)).await;
         };
-        dials.scope(request).await;
+        dials.scope(cx, request).await;
         task.unwrap().await.unwrap().unwrap_err();
         has_begun.await.ok()?;
         Some((clock.now() - begun).as_secs())
@@ -180,23 +174,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_dial_outlives_its_request_by_the_connect_timeout_if_it_has_begun() {
         let dials = Dials::new(&Clock::virtual_time(), 8, hedge::DELAY * 7);
-        assert_eq!(lifetime(&dials, Context::default()).await, Some(9));
+        assert_eq!(lifetime(&dials, CallContext::NORMAL).await, Some(9));
 
         // A newer request stands first in the queue for the whole time.
         let _hung = dials.gate.dial_limiter.acquire().await;
         dials.gate.dial_limiter.report_loss();
-        let blocked = async |context| {
+        let blocked = async |cx: &CallContext| {
             let newer = async {
                 tokio::time::sleep(hedge::DELAY / 10).await;
                 let mut waiting = Box::pin(dials.gate.dial_limiter.acquire());
                 dials.clock.within(Duration::ZERO, &mut waiting).await;
                 Some(waiting)
             };
-            tokio::join!(biased; lifetime(&dials, context), newer).0
+            tokio::join!(biased; lifetime(&dials, cx), newer).0
         };
-        assert_eq!(blocked(Context::default()).await, None);
-        let mut repeat = Context::lasting(hedge::DELAY * 30);
-        repeat.is_repeat = true;
+        assert_eq!(blocked(CallContext::NORMAL).await, None);
+        let repeat = &CallContext::NORMAL.urgent(hedge::DELAY * 30).repeated();
         let _also_hung = dials.gate.dial_limiter.acquire().await;
         assert_eq!(blocked(repeat).await, Some(9));
     }

@@ -11,7 +11,7 @@ use super::{
     sql::{ROUND_TRIP, Sql},
     *,
 };
-use crate::{Client, ErrorKind, Guard, terms::UnlessBusy};
+use crate::{Client, ErrorKind, Guard, backend::CallContext, terms::UnlessBusy};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -96,9 +96,22 @@ async fn a_waiter_of_another_process_renews_without_a_read() {
 async fn a_forged_hint_changes_nothing() {
     let sql = Sql::default();
     let guard = sql.client(1).lock("x").acquire().await.unwrap();
-    let alone = sql.0.cells.read("x").await.unwrap().unwrap().text;
+    let alone = sql
+        .0
+        .cells
+        .read(CallContext::NORMAL, "x")
+        .await
+        .unwrap()
+        .unwrap()
+        .text;
     let _waiter = enqueue(&sql.client(2)).await;
-    let current = sql.0.cells.read("x").await.unwrap().unwrap();
+    let current = sql
+        .0
+        .cells
+        .read(CallContext::NORMAL, "x")
+        .await
+        .unwrap()
+        .unwrap();
     *sql.0.hint.lock().unwrap() = Some(Found {
         text: alone,
         ..current
@@ -258,7 +271,10 @@ async fn a_waiter_that_cannot_enter_the_queue_is_told_of_the_contention() {
         let sql = Sql::default();
         let mut holder = request(1);
         holder.ttl = Ttl::clamped(9 * TTL);
-        sql.store(1).acquire(&holder).await.unwrap();
+        sql.store(1)
+            .acquire(CallContext::NORMAL, &holder)
+            .await
+            .unwrap();
         sql.0.losses.store(u32::MAX, Relaxed);
         let lock = sql.client(2).lock("x").with_wait(wait);
         let error = lock.acquire().await.unwrap_err();

@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{Backend, Cells, Wait, request, store};
-use crate::{Client, Guard, Lock, random::Random};
+use crate::{Client, Guard, Lock, backend::CallContext, random::Random};
 
 /// How many waiters a value has room for.
 const ROOM: usize = 256;
@@ -124,7 +124,7 @@ async fn old_tickets_enter_a_full_queue_up_to_twice_its_size() {
     for number in 0..300 {
         let (other, mut request) = (Arc::clone(&other), request(number));
         request.wait = Some(Wait::new(1, Some(1), Duration::from_secs(9)));
-        tasks.spawn(async move { other.acquire(&request).await.unwrap() });
+        tasks.spawn(async move { other.acquire(CallContext::NORMAL, &request).await.unwrap() });
     }
     tasks.join_all().await;
     // Their heartbeats cost the last ones no place.

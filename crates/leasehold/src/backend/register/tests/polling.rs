@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::*;
-use crate::Client;
+use crate::{Client, backend::CallContext};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -48,28 +48,33 @@ impl Pooler {
 impl Register for Pooler {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "pooler"
+    fn properties(&self) -> Properties {
+        Properties {
+            has_cheap_reads: self.has_cheap_reads,
+            ..Properties::new("pooler")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        self.send(self.cells.read(key)).await
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        self.send(self.cells.read(CallContext::NORMAL, key)).await
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
-        self.send(self.cells.write(changes)).await
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
+        self.send(self.cells.write(CallContext::NORMAL, changes))
+            .await
     }
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         Ok((Vec::new(), None))
-    }
-
-    fn has_cheap_reads(&self) -> bool {
-        self.has_cheap_reads
     }
 }
 

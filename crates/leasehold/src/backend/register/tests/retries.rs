@@ -16,7 +16,7 @@ use super::{
     sql::{ROUND_TRIP, Sql},
     *,
 };
-use crate::backend::{Released, Renewal};
+use crate::backend::{CallContext, Released, Renewal};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,13 +32,21 @@ async fn one_write_serves_up_to_63_calls_that_arrive_while_a_round_loses() {
     for (calls, writes) in [(63, 1), (64, 2)] {
         let sql = Sql::default();
         let store = Arc::new(sql.store(1));
-        store.acquire(&reader(0)).await.unwrap();
+        store
+            .acquire(CallContext::NORMAL, &reader(0))
+            .await
+            .unwrap();
         sql.0.cells.0.lock().unwrap().writes = 0;
         sql.0.losses.store(LOSSES, Relaxed);
         let mut tasks = JoinSet::new();
         for number in 1..=calls {
             let store = Arc::clone(&store);
-            tasks.spawn(async move { store.acquire(&reader(number)).await.unwrap() });
+            tasks.spawn(async move {
+                store
+                    .acquire(CallContext::NORMAL, &reader(number))
+                    .await
+                    .unwrap()
+            });
             sleep(Duration::from_millis(1)).await;
         }
         let answers = tasks.join_all().await;
@@ -51,14 +59,21 @@ async fn one_write_serves_up_to_63_calls_that_arrive_while_a_round_loses() {
 async fn each_call_of_a_round_has_its_own_time_limit() {
     let sql = Sql::default();
     let store = sql.store(1);
-    let Attempt::Granted(grant) = store.acquire(&reader(0)).await.unwrap() else {
+    let Attempt::Granted(grant) = store
+        .acquire(CallContext::NORMAL, &reader(0))
+        .await
+        .unwrap()
+    else {
         panic!("the lock is free")
     };
     let renewal = Renewal::new(name(), owner(0), Mode::Read, grant.token, Ttl::DEFAULT);
     sql.0.losses.store(u32::MAX, Relaxed);
     let began = Instant::now();
     let first = async {
-        let failure = store.acquire(&reader(1)).await.unwrap_err();
+        let failure = store
+            .acquire(CallContext::NORMAL, &reader(1))
+            .await
+            .unwrap_err();
         assert_eq!(
             (failure.sent(), began.elapsed().as_secs()),
             (Sent::Maybe, 10)
@@ -68,7 +83,12 @@ async fn each_call_of_a_round_has_its_own_time_limit() {
     };
     let renews = async {
         sleep(SECOND).await;
-        let failure = store.renew(&[renewal]).await.answers.remove(0).unwrap_err();
+        let failure = store
+            .renew(CallContext::NORMAL, &[renewal])
+            .await
+            .answers
+            .remove(0)
+            .unwrap_err();
         assert_eq!(
             (failure.sent(), began.elapsed().as_secs()),
             (Sent::Maybe, 3)
@@ -76,7 +96,10 @@ async fn each_call_of_a_round_has_its_own_time_limit() {
     };
     let late = async {
         sleep(9 * SECOND).await;
-        store.acquire(&reader(2)).await.unwrap()
+        store
+            .acquire(CallContext::NORMAL, &reader(2))
+            .await
+            .unwrap()
     };
     let ((), (), answer) = tokio::join!(first, renews, late);
     assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
@@ -86,18 +109,34 @@ async fn each_call_of_a_round_has_its_own_time_limit() {
 async fn b05_a_withdrawal_that_joins_a_retry_stops_the_copy_of_the_lost_write() {
     let sql = Sql::default();
     let store = sql.store(1);
-    store.acquire(&request(1)).await.unwrap();
+    store
+        .acquire(CallContext::NORMAL, &request(1))
+        .await
+        .unwrap();
     let mut waits = request(2);
     waits.wait = Some(Wait::new(0, None, 9 * SECOND));
     sql.0.copies.store(2, Relaxed);
     // It ends during the second write, which is the last before a pause.
-    timeout(ROUND_TRIP * 5 / 2, store.acquire(&waits))
+    timeout(
+        ROUND_TRIP * 5 / 2,
+        store.acquire(CallContext::NORMAL, &waits),
+    )
+    .await
+    .unwrap_err();
+    store
+        .release(CallContext::NORMAL, &name(), &waits.owner, None)
         .await
-        .unwrap_err();
-    store.release(&name(), &waits.owner, None).await.unwrap();
+        .unwrap();
     let copy = sql.0.cells.0.lock().unwrap().kept.remove(0);
     assert_eq!(sql.0.cells.0.lock().unwrap().make(copy), Written::Changed);
-    assert!(store.inspect(&name()).await.unwrap().waiters.is_empty());
+    assert!(
+        store
+            .inspect(CallContext::NORMAL, &name())
+            .await
+            .unwrap()
+            .waiters
+            .is_empty()
+    );
 }
 
 /// Queues a call that nobody cancels, and returns the task that it needs.
@@ -162,7 +201,10 @@ async fn a_repeat_sends_nothing_beside_a_round_that_gets_replies() {
         let sql = Sql::default();
         let store = Arc::new(sql.store(1));
         for number in 0..2 {
-            store.acquire(&reader(number)).await.unwrap();
+            store
+                .acquire(CallContext::NORMAL, &reader(number))
+                .await
+                .unwrap();
         }
         sql.take_requests();
         sql.0.losses.store(40, Relaxed);
@@ -170,7 +212,11 @@ async fn a_repeat_sends_nothing_beside_a_round_that_gets_replies() {
         let began = Instant::now();
         for _ in 0..=repeats {
             let store = Arc::clone(&store);
-            releases.spawn(async move { store.release(&name(), &owner(0), None).await });
+            releases.spawn(async move {
+                store
+                    .release(CallContext::NORMAL, &name(), &owner(0), None)
+                    .await
+            });
             sleep(SECOND / 2).await;
         }
         tokio::time::sleep_until(began + 2 * SECOND).await;
@@ -186,7 +232,10 @@ async fn a_repeat_passes_a_retry_that_gets_no_reply() {
     let sql = Sql::default();
     let (store, name, holder) = (sql.store(1), name(), owner(0));
     for number in 0..2 {
-        store.acquire(&reader(number)).await.unwrap();
+        store
+            .acquire(CallContext::NORMAL, &reader(number))
+            .await
+            .unwrap();
     }
     sql.0.losses.store(u32::MAX, Relaxed);
     let repeat = async {
@@ -195,10 +244,14 @@ async fn a_repeat_passes_a_retry_that_gets_no_reply() {
         sleep(SECOND / 2).await;
         sql.0.is_silent.store(false, Relaxed);
         sql.0.losses.store(0, Relaxed);
-        timeout(SECOND, store.release(&name, &holder, None)).await
+        timeout(
+            SECOND,
+            store.release(CallContext::NORMAL, &name, &holder, None),
+        )
+        .await
     };
     tokio::select! { biased;
-        _ = store.release(&name, &holder, None) => panic!("its request was lost"),
+        _ = store.release(CallContext::NORMAL, &name, &holder, None) => panic!("its request was lost"),
         repeat = repeat => assert_eq!(repeat.unwrap().unwrap(), Released::Released),
     }
 }

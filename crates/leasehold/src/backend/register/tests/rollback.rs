@@ -3,7 +3,7 @@
 use tokio::time::advance;
 
 use super::*;
-use crate::backend::{Renewal, Renewed};
+use crate::backend::{CallContext, ClientHandle, Renewal, Renewed};
 
 const TTL: Duration = Ttl::DEFAULT.get();
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,41 +15,45 @@ struct Objects(Cells, Option<Duration>);
 impl Register for Objects {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "objects"
+    fn properties(&self) -> Properties {
+        Properties {
+            keeps_free_values: true,
+            max_value_bytes: 4096,
+            ..Properties::new("objects")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         Ok(self
             .0
-            .read(key)
+            .read(CallContext::NORMAL, key)
             .await?
             .map(|it| Found { age: self.1, ..it }))
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         self.0
-            .write(&[Change {
-                is_free: false,
-                ..changes[0]
-            }])
+            .write(
+                CallContext::NORMAL,
+                &[Change {
+                    is_free: false,
+                    ..changes[0]
+                }],
+            )
             .await
     }
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         Ok((Vec::new(), None))
-    }
-
-    fn keeps_free_values(&self) -> bool {
-        true
-    }
-
-    fn max_value_bytes(&self) -> usize {
-        4096
     }
 }
 
@@ -73,7 +77,8 @@ fn processes(age: Option<Duration>, machines: [&str; 3]) -> (Cells, [Store; 3]) 
 
 async fn try_lock(store: &Store, number: u128, mode: Mode) -> Option<Renewal> {
     let request = Request::new(name(), owner(number), mode, Ttl::DEFAULT);
-    let Attempt::Granted(grant) = store.acquire(&request).await.unwrap() else {
+    let Attempt::Granted(grant) = store.acquire(CallContext::NORMAL, &request).await.unwrap()
+    else {
         return None;
     };
     Some(Renewal::new(
@@ -87,7 +92,10 @@ async fn try_lock(store: &Store, number: u128, mode: Mode) -> Option<Renewal> {
 
 async fn renews(store: &Store, held: &Renewal) -> bool {
     matches!(
-        store.renew(std::slice::from_ref(held)).await.answers[..],
+        store
+            .renew(CallContext::NORMAL, std::slice::from_ref(held))
+            .await
+            .answers[..],
         [Ok(Renewed::Renewed(_))]
     )
 }
@@ -113,15 +121,18 @@ async fn a_waiter_closes_a_deleted_lock_for_newcomers_and_for_its_holder() {
     let held = try_lock(&holder, 1, Mode::Read).await.unwrap();
     let mut waits = request(2);
     waits.wait = Some(Wait::new(0, None, TTL));
-    waiter.acquire(&waits).await.unwrap();
+    waiter.acquire(CallContext::NORMAL, &waits).await.unwrap();
     cells.0.lock().unwrap().values.clear();
-    waiter.acquire(&waits).await.unwrap();
-    waiter.release(&name(), &waits.owner, None).await.unwrap();
+    waiter.acquire(CallContext::NORMAL, &waits).await.unwrap();
+    waiter
+        .release(CallContext::NORMAL, &name(), &waits.owner, None)
+        .await
+        .unwrap();
     assert!(try_lock(&newcomer, 3, Mode::Read).await.is_none());
     assert!(!renews(&holder, &held).await);
     assert!(
         newcomer
-            .force_release(&name(), held.owner.as_str())
+            .force_release(CallContext::NORMAL, &name(), held.owner.as_str())
             .await
             .unwrap()
     );
@@ -134,7 +145,10 @@ async fn neither_its_own_released_lock_nor_an_old_observation_delays_a_client() 
     try_lock(&holder, 1, Mode::Exclusive).await.unwrap();
     assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
     cells.0.lock().unwrap().values.clear();
-    holder.release(&name(), &owner(1), None).await.unwrap();
+    holder
+        .release(CallContext::NORMAL, &name(), &owner(1), None)
+        .await
+        .unwrap();
     assert!(try_lock(&holder, 3, Mode::Exclusive).await.is_some());
     cells.0.lock().unwrap().values.clear();
     advance(SECOND * 600).await;
@@ -161,7 +175,10 @@ async fn a_full_value_has_room_again_after_a_release_or_an_expiry() {
         );
     }
     assert!(try_lock(&store, 0, Mode::Read).await.is_some(), "a retry");
-    store.release(&name(), &owner(0), None).await.unwrap();
+    store
+        .release(CallContext::NORMAL, &name(), &owner(0), None)
+        .await
+        .unwrap();
     assert!(try_lock(&other, 20, Mode::Read).await.is_some());
     assert!(try_lock(&other, 21, Mode::Read).await.is_none());
     advance(TTL).await;
@@ -187,7 +204,9 @@ async fn an_earlier_version_of_the_same_holding_does_not_look_expired() {
 /// Leaves a minimum hold of ten TTLs.
 async fn keep(store: &Store, number: u128, mode: Mode) -> Renewal {
     let held = try_lock(store, number, mode).await.unwrap();
-    let released = store.release(&held.name, &held.owner, Some(TTL * 10)).await;
+    let released = store
+        .release(CallContext::NORMAL, &held.name, &held.owner, Some(TTL * 10))
+        .await;
     assert_eq!(released.unwrap(), Released::Kept);
     held
 }
@@ -197,7 +216,7 @@ async fn a_deleted_minimum_hold_admits_readers_under_a_new_token() {
     let (cells, [holder, rival, newcomer]) = machines(None);
     let kept = keep(&holder, 1, Mode::Read).await;
     try_lock(&holder, 2, Mode::Read).await.unwrap();
-    rival.inspect(&name()).await.unwrap();
+    rival.inspect(CallContext::NORMAL, &name()).await.unwrap();
     cells.0.lock().unwrap().values.clear();
     assert!(try_lock(&rival, 3, Mode::Read).await.is_none());
     advance(TTL).await;
@@ -217,9 +236,13 @@ async fn a_restore_revives_no_expired_minimum_hold() {
     let backup = cells.0.lock().unwrap().values.clone();
     advance(TTL * 20).await;
     try_lock(&holder, 2, Mode::Exclusive).await.unwrap();
-    rival.inspect(&name()).await.unwrap();
+    rival.inspect(CallContext::NORMAL, &name()).await.unwrap();
     cells.0.lock().unwrap().values = backup;
-    let holders = rival.inspect(&name()).await.unwrap().holders;
+    let holders = rival
+        .inspect(CallContext::NORMAL, &name())
+        .await
+        .unwrap()
+        .holders;
     let owners: Vec<_> = holders.iter().map(|it| it.owner().unwrap()).collect();
     assert_eq!(owners, [owner(2)]);
 }
@@ -228,11 +251,11 @@ async fn a_restore_revives_no_expired_minimum_hold() {
 #[tokio::test(start_paused = true)]
 async fn an_own_minimum_hold_ends_on_time_although_ages_are_coarse() {
     let (_cells, [holder, ..]) = machines(Some(Duration::ZERO));
-    let _events = holder.attach(&ClientId::new(1));
+    let _events = holder.attach(ClientHandle::new(ClientId::new(1))).events;
     let mut brief = request(1);
     brief.min_hold = Some(SECOND);
-    holder.acquire(&brief).await.unwrap();
-    let released = holder.release(&brief.name, &brief.owner, Some(SECOND));
+    holder.acquire(CallContext::NORMAL, &brief).await.unwrap();
+    let released = holder.release(CallContext::NORMAL, &brief.name, &brief.owner, Some(SECOND));
     assert_eq!(released.await.unwrap(), Released::Kept);
     advance(SECOND * 11 / 10).await;
     assert!(try_lock(&holder, 2, Mode::Exclusive).await.is_some());

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{Client, backend::hedge::Context, terms::UnlessBusy};
+use crate::{Client, backend::CallContext, terms::UnlessBusy};
 
 mod overload;
 mod unfinished_join;
@@ -67,12 +67,9 @@ impl Remote {
             .unwrap()
     }
 
-    async fn connection(&self, key: &str) -> Option<SemaphorePermit<'_>> {
+    async fn connection(&self, cx: &CallContext, key: &str) -> Option<SemaphorePermit<'_>> {
         let connection = match &self.2 {
-            Some(pool) => pool[usize::from(Context::current().is_repeat)]
-                .acquire()
-                .await
-                .ok(),
+            Some(pool) => pool[usize::from(cx.is_repeat())].acquire().await.ok(),
             None => None,
         };
         if (self.1.lock().unwrap().silent_key).is_some_and(|it| key.starts_with(it)) {
@@ -92,12 +89,12 @@ impl Remote {
 
     async fn send<T: Send>(
         &self,
+        cx: &CallContext,
         writes: bool,
         request: impl Future<Output = Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
-        let (Network { latency, loss, .. }, context) =
-            (*self.1.lock().unwrap(), Context::current());
-        let loss = loss.filter(|it| !context.is_repeat && (writes || *it == Loss::Requests));
+        let Network { latency, loss, .. } = *self.1.lock().unwrap();
+        let loss = loss.filter(|it| !cx.is_repeat() && (writes || *it == Loss::Requests));
         let exchange = async {
             sleep(latency / 2).await;
             if let Some(Loss::Requests | Loss::Writes) = loss {
@@ -115,7 +112,7 @@ impl Remote {
             .await;
             reply
         };
-        let reply = timeout(context.timeout(5 * SECOND), exchange).await;
+        let reply = timeout(cx.timeout(5 * SECOND), exchange).await;
         reply.unwrap_or_else(|_| Err(Failure::no_answer("timed out")))
     }
 }
@@ -123,21 +120,30 @@ impl Remote {
 impl Register for Remote {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "remote"
+    fn properties(&self) -> Properties {
+        Properties {
+            max_in_flight: self.2.as_ref().map_or(1000, |_| POOL[0]),
+            notifies: true,
+            ..Properties::new("remote")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        let _connection = self.connection(key).await;
-        self.send(false, self.lagging(key, self.0.read(key))).await
+    async fn read(&self, cx: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        let _connection = self.connection(cx, key).await;
+        self.send(cx, false, self.lagging(key, self.0.read(cx, key)))
+            .await
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
-        let _connection = self.connection(changes[0].key).await;
+    async fn write(
+        &self,
+        cx: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
+        let _connection = self.connection(cx, changes[0].key).await;
         let (cells, commit, change) = (self.0.clone(), self.1.lock().unwrap().commit, &changes[0]);
         if commit.is_zero() {
             return self
-                .send(true, self.lagging(change.key, cells.write(changes)))
+                .send(cx, true, self.lagging(change.key, cells.write(cx, changes)))
                 .await;
         }
         let write = (
@@ -149,24 +155,17 @@ impl Register for Remote {
             sleep(commit).await;
             Ok(cells.0.lock().unwrap().make(write))
         };
-        self.send(true, async { tokio::spawn(committed).await.unwrap() })
+        self.send(cx, true, async { tokio::spawn(committed).await.unwrap() })
             .await
     }
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         Ok((Vec::new(), None))
-    }
-
-    fn max_in_flight(&self) -> usize {
-        self.2.as_ref().map_or(1000, |_| POOL[0])
-    }
-
-    fn tells(&self) -> bool {
-        true
     }
 }
 
@@ -212,7 +211,11 @@ async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() 
 async fn an_overdue_read_is_repeated() {
     let remote = Remote::default();
     remote.lose(Some(Loss::Requests));
-    let status = timeout(2 * SECOND, remote.store(1).inspect(&name())).await;
+    let status = timeout(
+        2 * SECOND,
+        remote.store(1).inspect(CallContext::NORMAL, &name()),
+    )
+    .await;
     assert!(status.unwrap().unwrap().is_free());
 }
 
@@ -222,8 +225,15 @@ async fn a_repeated_release_passes_only_the_acquires_of_other_owners() {
         let remote = Remote::default();
         let (store, request, name, owner) = (remote.store(1), request(1), name(), owner(number));
         remote.lose(Some(Loss::Writes));
-        timeout(SECOND, store.acquire(&request)).await.unwrap_err();
-        let release = || timeout(SECOND, store.release(&name, &owner, None));
+        timeout(SECOND, store.acquire(CallContext::NORMAL, &request))
+            .await
+            .unwrap_err();
+        let release = || {
+            timeout(
+                SECOND,
+                store.release(CallContext::NORMAL, &name, &owner, None),
+            )
+        };
         release().await.unwrap_err();
         assert_eq!(release().await.is_ok(), passes);
     }
@@ -424,7 +434,9 @@ async fn late_replies_occupy_at_most_half_of_a_pool() {
         crate::backend::Renewal::new(name, owner(1), Mode::Exclusive, token, Ttl::DEFAULT)
     };
     let store = remote.store(1);
-    let _replies = store.renew(&Vec::from_iter(names.map(renewal))).await;
+    let _replies = store
+        .renew(CallContext::NORMAL, &Vec::from_iter(names.map(renewal)))
+        .await;
     sleep(2 * SECOND).await;
     assert_eq!(remote.2.unwrap()[0].available_permits(), POOL[0] / 2);
 }
@@ -438,12 +450,15 @@ async fn slow_writes_do_not_keep_a_read_from_being_repeated_in_time() {
     let _guard = client.lock("y").acquire().await.unwrap();
     let (one, mut other) = (request(1), request(2));
     other.name = Name::new("z").unwrap();
-    let (one, other) = tokio::join!(store.acquire(&one), store.acquire(&other));
+    let (one, other) = tokio::join!(
+        store.acquire(CallContext::NORMAL, &one),
+        store.acquire(CallContext::NORMAL, &other)
+    );
     assert!(one.is_ok() && other.is_ok());
     remote.lose(Some(Loss::Requests));
     // The driver repeats the first read, and the store that with which an acquire begins.
     client.inspect("y").await.unwrap();
-    store.inspect(&name()).await.unwrap();
+    store.inspect(CallContext::NORMAL, &name()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -476,7 +491,7 @@ async fn a_sweep_sends_no_request_for_a_name_that_is_being_acquired() {
         sleep(SECOND / 20).await;
         store.sweep().await
     };
-    let (granted, swept) = tokio::join!(store.acquire(&request), sweep);
+    let (granted, swept) = tokio::join!(store.acquire(CallContext::NORMAL, &request), sweep);
     assert!(matches!(granted, Ok(Attempt::Granted(_))) && swept.is_ok());
     assert_eq!(remote.0.0.lock().unwrap().reads, 1);
 }

@@ -8,7 +8,11 @@ use tokio::time::sleep;
 use super::{super::hand_off::NEXT_UP, *};
 use crate::{
     Client,
-    backend::{Activity, common::warnings::Acknowledged},
+    backend::{
+        CallContext,
+        common::{activity::Activity, warnings::Acknowledged},
+        register::Properties,
+    },
 };
 
 pub(super) const ROUND_TRIP: Duration = Duration::from_millis(50);
@@ -124,7 +128,7 @@ impl Sql {
 
     async fn apply(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
         let (server, change) = (&self.0, swap.change);
-        let current = server.cells.read(change.key).await?;
+        let current = server.cells.read(CallContext::NORMAL, change.key).await?;
         let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
         let take = |count: &AtomicU32| {
             let taken = count.try_update(Relaxed, Relaxed, |it| it.checked_sub(1));
@@ -147,8 +151,11 @@ impl Sql {
                 text,
                 ..change
             };
-            server.cells.write(&[rival]).await?;
-            return Ok((Written::Changed, server.cells.read(change.key).await?));
+            server.cells.write(CallContext::NORMAL, &[rival]).await?;
+            return Ok((
+                Written::Changed,
+                server.cells.read(CallContext::NORMAL, change.key).await?,
+            ));
         }
         let is_outdated = current.as_ref().map(|it| &it.version) != change.seen;
         let row = server.row_lock.try_lock();
@@ -158,16 +165,23 @@ impl Sql {
         if !server.profile.commit.is_zero() {
             sleep(server.profile.commit).await;
         }
-        let written = server.cells.write(&[change]).await?;
+        let written = server.cells.write(CallContext::NORMAL, &[change]).await?;
         if server.is_replayed.swap(false, Relaxed) {
-            return Ok((Written::Changed, server.cells.read(change.key).await?));
+            return Ok((
+                Written::Changed,
+                server.cells.read(CallContext::NORMAL, change.key).await?,
+            ));
         }
-        for (client, message) in change.notifications.iter().filter(|_| self.tells()) {
+        for (client, message) in change
+            .notifications
+            .iter()
+            .filter(|_| self.0.profile.poll.is_none())
+        {
             if message == NEXT_UP {
                 server.next_up.lock().unwrap().push(client.clone());
                 continue;
             }
-            let hint = server.cells.read(change.key).await?;
+            let hint = server.cells.read(CallContext::NORMAL, change.key).await?;
             *server.hint.lock().unwrap() = hint;
             server.listeners.lock().unwrap()[client].hear(message);
         }
@@ -178,27 +192,51 @@ impl Sql {
 impl Register for Sql {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "sql"
+    fn properties(&self) -> Properties {
+        Properties {
+            pace: {
+                let usual = Pace::default();
+                let look_every = self.0.profile.poll.unwrap_or(usual.look_every);
+                Pace {
+                    look_every,
+                    ..usual
+                }
+            },
+            notifies: self.0.profile.poll.is_none(),
+            polls: true,
+            has_cheap_reads: self
+                .0
+                .profile
+                .poll
+                .is_none_or(|it| it <= Pace::default().look_every),
+            ..Properties::new("sql")
+        }
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        self.send(self.0.cells.read(key)).await
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        self.send(self.0.cells.read(CallContext::NORMAL, key)).await
     }
 
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(
+        &self,
+        _: &CallContext,
+        changes: &[Change<'_, u64>],
+    ) -> Result<Written<u64>, Failure> {
         let (change, hinted, opens) = (changes[0], None, false);
         Ok(self
-            .swap(Swap {
-                change,
-                hinted,
-                opens,
-            })
+            .swap(
+                CallContext::NORMAL,
+                Swap {
+                    change,
+                    hinted,
+                    opens,
+                },
+            )
             .await?
             .0)
     }
 
-    async fn swap(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
+    async fn swap(&self, _: &CallContext, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
         self.send(self.apply(swap)).await
     }
 
@@ -208,6 +246,7 @@ impl Register for Sql {
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
@@ -220,27 +259,6 @@ impl Register for Sql {
 
     fn grace_period(&self) -> Option<GracePeriod> {
         self.0.epoch.lock().unwrap().1.clone()
-    }
-
-    fn tells(&self) -> bool {
-        self.0.profile.poll.is_none()
-    }
-
-    fn pace(&self) -> Pace {
-        let usual = Pace::default();
-        let look_every = self.0.profile.poll.unwrap_or(usual.look_every);
-        Pace {
-            look_every,
-            ..usual
-        }
-    }
-
-    fn has_cheap_reads(&self) -> bool {
-        self.pace().look_every <= Pace::default().look_every
-    }
-
-    fn polls(&self) -> bool {
-        true
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

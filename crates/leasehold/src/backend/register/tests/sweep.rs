@@ -5,6 +5,7 @@
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::backend::CallContext;
 
 const RETENTION: Duration = Duration::from_secs(600);
 const ROWS_PER_STEP: u32 = 512;
@@ -20,28 +21,29 @@ struct Table {
 impl Register for Table {
     type Version = u64;
 
-    fn name(&self) -> &'static str {
-        "table"
+    fn properties(&self) -> Properties {
+        Properties::new("table")
     }
 
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+    async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
         self.rows.lock().unwrap().remove(key);
         Ok(None)
     }
 
-    async fn write(&self, _: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+    async fn write(&self, _: &CallContext, _: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
         Ok(Written::Changed)
     }
 
     async fn scan(
         &self,
+        _: &CallContext,
         _: &str,
         _: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
         Ok((Vec::new(), None))
     }
 
-    async fn purge(&self) -> Result<(), Failure> {
+    async fn purge(&self, _: &CallContext) -> Result<(), Failure> {
         let now = Instant::now();
         self.rows
             .lock()
@@ -52,6 +54,7 @@ impl Register for Table {
 
     async fn stale_keys(
         &self,
+        _: &CallContext,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
         let rows = self.rows.lock().unwrap();

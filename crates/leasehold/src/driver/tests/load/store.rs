@@ -17,9 +17,9 @@ use tokio::{
 use super::{MILLISECOND, SECOND};
 use crate::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, Events, Failure, Name,
-        Owner, Released, Renewal, Renewed, Replies, Reply, Request, ScanStep, Status,
-        memory::Memory,
+        Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
+        EVENT_BUFFER, Failure, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
+        Status, memory::Memory,
     },
     clock::Clock,
     random::Random,
@@ -80,7 +80,7 @@ impl State {
 }
 
 /// Runs steps in their order, each no sooner than its instant.
-type Timeline = mpsc::UnboundedSender<(Instant, Reply<'static, ()>)>;
+type Timeline = mpsc::UnboundedSender<(Instant, BoxFuture<'static, ()>)>;
 
 fn timeline(clock: Clock) -> Timeline {
     let (timeline, mut steps): (Timeline, _) = mpsc::unbounded_channel();
@@ -183,8 +183,8 @@ impl Backend for Store {
         self.memory.capabilities()
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        let mut sent = self.memory.attach(client);
+    fn attach(&self, client: ClientHandle) -> Attachment {
+        let mut sent = self.memory.attach(client).events;
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
         let store = self.clone();
         tokio::spawn(async move {
@@ -196,83 +196,118 @@ impl Backend for Store {
                 let _ = network.send((arrival, step));
             }
         });
-        events
+        Attachment::new(events).with_clock(self.clock.clone())
     }
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let round_trips = self.state().round_trips;
-        if round_trips > 1 {
-            for _ in 0..self.random.dice() % round_trips {
-                self.request(&request.name, 1, async {}).await?;
+    fn acquire<'a>(
+        &'a self,
+        _: &'a CallContext,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Attempt, Failure>> {
+        Box::pin(async move {
+            let round_trips = self.state().round_trips;
+            if round_trips > 1 {
+                for _ in 0..self.random.dice() % round_trips {
+                    self.request(&request.name, 1, async {}).await?;
+                }
             }
-        }
-        let memory = self.memory.clone();
-        let owned = request.clone();
-        let perform = async move { memory.acquire(&owned).await };
-        let attempt = self.request(&request.name, 1, perform).await??;
-        if let Attempt::Granted(_) = attempt {
-            self.state().granted.insert(request.owner.clone());
-        }
-        Ok(attempt)
+            let memory = self.memory.clone();
+            let owned = request.clone();
+            let perform = async move { memory.acquire(CallContext::NORMAL, &owned).await };
+            let attempt = self.request(&request.name, 1, perform).await??;
+            if let Attempt::Granted(_) = attempt {
+                self.state().granted.insert(request.owner.clone());
+            }
+            Ok(attempt)
+        })
     }
 
-    async fn renew(&self, renewals: &[Renewal]) -> Replies<'_> {
-        let memory = self.memory.clone();
-        let owned = renewals.to_vec();
-        let perform = async move { memory.renew(&owned).await.answers };
-        let reply = self.light_request(&renewals[0].name, perform).await;
-        reply
-            .unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
-            .into()
+    fn renew<'a: 'b, 'b>(
+        &'a self,
+        _: &'b CallContext,
+        renewals: &'b [Renewal],
+    ) -> BoxFuture<'b, Replies<'a>> {
+        Box::pin(async move {
+            let memory = self.memory.clone();
+            let owned = renewals.to_vec();
+            let perform = async move { memory.renew(CallContext::NORMAL, &owned).await.answers };
+            let reply = self.light_request(&renewals[0].name, perform).await;
+            reply
+                .unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
+                .into()
+        })
     }
 
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
+    fn release<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+        owner: &'a Owner,
         min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        let cost = {
-            let mut state = self.state();
-            state.releases += 1;
-            let was_granted = state.granted.remove(owner);
-            if was_granted {
-                1
-            } else {
-                state.withdrawal_cost
-            }
-        };
-        let memory = self.memory.clone();
-        let owned_name = name.clone();
-        let owner = owner.clone();
-        let perform = async move { memory.release(&owned_name, &owner, min_hold).await };
-        self.request(name, cost, perform).await?
+    ) -> BoxFuture<'a, Result<Released, Failure>> {
+        Box::pin(async move {
+            let cost = {
+                let mut state = self.state();
+                state.releases += 1;
+                let was_granted = state.granted.remove(owner);
+                if was_granted {
+                    1
+                } else {
+                    state.withdrawal_cost
+                }
+            };
+            let memory = self.memory.clone();
+            let owned_name = name.clone();
+            let owner = owner.clone();
+            let perform = async move {
+                memory
+                    .release(CallContext::NORMAL, &owned_name, &owner, min_hold)
+                    .await
+            };
+            self.request(name, cost, perform).await?
+        })
     }
 
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.memory.detach(renewal).await
+    fn detach<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        self.memory.detach(cx, renewal)
     }
 
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        let memory = self.memory.clone();
-        let owned = name.clone();
-        let perform = async move { memory.inspect(&owned).await };
-        self.light_request(name, perform).await?
+    fn inspect<'a>(
+        &'a self,
+        _: &'a CallContext,
+        name: &'a Name,
+    ) -> BoxFuture<'a, Result<Status, Failure>> {
+        Box::pin(async move {
+            let memory = self.memory.clone();
+            let owned = name.clone();
+            let perform = async move { memory.inspect(CallContext::NORMAL, &owned).await };
+            self.light_request(name, perform).await?
+        })
     }
 
-    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.memory.scan(prefix, cursor).await
+    fn scan<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
+        self.memory.scan(cx, prefix, cursor)
     }
 
-    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.memory.force_release(name, observed).await
+    fn force_release<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        self.memory.force_release(cx, name, observed)
     }
 
-    async fn ping(&self) -> Result<(), Failure> {
-        self.memory.ping().await
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        Some(self.clock.clone())
+    fn ping<'a>(&'a self, cx: &'a CallContext) -> BoxFuture<'a, Result<(), Failure>> {
+        self.memory.ping(cx)
     }
 }

@@ -3,6 +3,7 @@
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::backend::CallContext;
 
 #[tokio::test(start_paused = true)]
 async fn acquires_that_time_out_in_the_client_are_not_sent() {
@@ -17,9 +18,14 @@ async fn acquires_that_time_out_in_the_client_are_not_sent() {
             let (store, mut request) = (Arc::clone(&store), request(number));
             (request.name, request.wait) = (Name::new(number.to_string()).unwrap(), wait);
             async move {
-                let answer = timeout(SECOND * 45 / 100, store.acquire(&request)).await;
+                let answer = timeout(
+                    SECOND * 45 / 100,
+                    store.acquire(CallContext::NORMAL, &request),
+                )
+                .await;
                 if answer.is_err() {
-                    let release = store.release(&request.name, &request.owner, None);
+                    let release =
+                        store.release(CallContext::NORMAL, &request.name, &request.owner, None);
                     release.await.unwrap();
                 }
                 answer
@@ -38,10 +44,12 @@ async fn acquires_that_time_out_in_the_client_are_not_sent() {
 async fn a_release_does_not_wait_for_a_permit_behind_a_try() {
     let remote = Remote::default();
     let (store, holder, rival) = (remote.store(1), request(1), request(2));
-    store.acquire(&holder).await.unwrap();
+    store.acquire(CallContext::NORMAL, &holder).await.unwrap();
     let _all = store.shared.first_attempts.acquire_many(1000).await;
-    timeout(SECOND, store.acquire(&rival)).await.unwrap_err();
-    let release = store.release(&holder.name, &holder.owner, None);
+    timeout(SECOND, store.acquire(CallContext::NORMAL, &rival))
+        .await
+        .unwrap_err();
+    let release = store.release(CallContext::NORMAL, &holder.name, &holder.owner, None);
     timeout(SECOND, release).await.unwrap().unwrap();
 }
 
@@ -49,10 +57,12 @@ async fn a_release_does_not_wait_for_a_permit_behind_a_try() {
 async fn a_granted_waiter_adds_its_minimum_hold_without_a_permit() {
     let (store, mut waiter) = (Remote::default().store(1), request(1));
     waiter.wait = Some(Wait::new(0, None, 9 * SECOND));
-    store.acquire(&waiter).await.unwrap();
+    store.acquire(CallContext::NORMAL, &waiter).await.unwrap();
     let _all = store.shared.first_attempts.acquire_many(1000).await;
     (waiter.wait, waiter.min_hold) = (None, Some(60 * SECOND));
-    let attempt = timeout(SECOND, store.acquire(&waiter)).await.unwrap();
+    let attempt = timeout(SECOND, store.acquire(CallContext::NORMAL, &waiter))
+        .await
+        .unwrap();
     std::assert_matches!(attempt, Ok(Attempt::Granted(_)));
 }
 
@@ -61,17 +71,27 @@ async fn an_unsent_heartbeat_leaves_a_waiter_to_withdraw() {
     let remote = Remote::default();
     let (store, holder, mut waiter) = (remote.store(1), request(1), request(2));
     waiter.wait = Some(Wait::new(0, None, 9 * SECOND));
-    store.acquire(&holder).await.unwrap();
-    store.acquire(&waiter).await.unwrap();
+    store.acquire(CallContext::NORMAL, &holder).await.unwrap();
+    store.acquire(CallContext::NORMAL, &waiter).await.unwrap();
     remote.delay(SECOND / 2);
     // The heartbeat times out behind another call for its name.
-    timeout(SECOND / 10, store.acquire(&request(3)))
+    timeout(SECOND / 10, store.acquire(CallContext::NORMAL, &request(3)))
         .await
         .unwrap_err();
     waiter.wait = Some(Wait::new(1, None, 9 * SECOND));
-    timeout(SECOND / 10, store.acquire(&waiter))
+    timeout(SECOND / 10, store.acquire(CallContext::NORMAL, &waiter))
         .await
         .unwrap_err();
-    store.release(&name(), &waiter.owner, None).await.unwrap();
-    assert!(store.inspect(&name()).await.unwrap().waiters.is_empty());
+    store
+        .release(CallContext::NORMAL, &name(), &waiter.owner, None)
+        .await
+        .unwrap();
+    assert!(
+        store
+            .inspect(CallContext::NORMAL, &name())
+            .await
+            .unwrap()
+            .waiters
+            .is_empty()
+    );
 }

@@ -1,6 +1,6 @@
 //! When a server's process was first used, and whether it may have lost what another one had.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use leasehold_core::Instant;
 use redis::Value;
@@ -12,7 +12,7 @@ use crate::{
 
 /// The value of the epoch key, and the server's time when it was read. See `epoch.lua`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Epoch {
+pub(in crate::backend::redis) struct Epoch {
     /// In the server's microseconds, as are the other numbers.
     pub(super) first_use: u64,
     follows: bool,
@@ -24,7 +24,12 @@ pub(super) struct Epoch {
 
 impl Epoch {
     /// From the replies to `GET` and `TIME`, if the key is about the process `run`.
-    pub(super) fn of_key(key: &Value, time: &Value, run: &str, received: Instant) -> Option<Self> {
+    pub(in crate::backend::redis) fn of_key(
+        key: &Value,
+        time: &Value,
+        run: &str,
+        received: Instant,
+    ) -> Option<Self> {
         let [seconds, micros] = array(time)? else {
             return None;
         };
@@ -67,11 +72,12 @@ impl Epoch {
         self.server_time.saturating_add(at).saturating_sub(received)
     }
 
-    /// The time on `clock` before which a write may have been lost, if one may have been.
-    pub(super) fn lost_before(&self, clock: &Clock) -> Option<SystemTime> {
-        let (now, wall) = (self.server_time_at(clock.now()), clock.wall_micros());
+    /// Before when a write may have been lost, if one may have been, in microseconds on the wall `clock`.
+    pub(super) fn lost_before(&self, clock: &Clock) -> Option<u64> {
+        let now = self.server_time_at(clock.now());
+        let wall = clock.wall_micros();
         let micros = wall.checked_add(self.lost_before)?.checked_sub(now)?;
-        (self.lost_before > 0).then(|| UNIX_EPOCH.checked_add(Duration::from_micros(micros)))?
+        (self.lost_before > 0).then_some(micros)
     }
 }
 

@@ -1,5 +1,8 @@
-//! What a client remembers of an outage across its connections, because a cluster's promoted primary
-//! gets a new one.
+//! Keeps locks and jobs safe when a server restarts or fails over.
+//!
+//! `epoch.rs` reads what the server records of its process, and `grace.rs` concludes whether it is in
+//! a grace period. `requests.rs` applies that to each script. This file has what a client remembers
+//! across its connections, because a cluster's promoted primary gets a new one.
 
 use std::{
     collections::VecDeque,
@@ -7,12 +10,18 @@ use std::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use leasehold_core::Instant;
 
+pub(super) use self::{epoch::Epoch, grace::Grace};
 use super::{config::Config, release::Release};
-use crate::{backend::common::activity::Demand, clock::Clock};
+use crate::{backend::Demand, clock::Clock};
+
+mod epoch;
+mod grace;
+mod requests;
 
 /// How many releases of readers and permits a client can repeat after a rollback.
 const REMEMBERED: usize = 1024;
@@ -23,6 +32,8 @@ pub(super) struct Recovery {
     has_failed_call: AtomicBool,
     /// Until when a server may be in its grace period, in nanoseconds; 0 if none has been.
     grace_end: AtomicU64,
+    /// The latest time before which a server may have lost writes, in microseconds since 1970; 0 if none.
+    lost_before: AtomicU64,
     shared_releases: Mutex<VecDeque<Release>>,
 }
 
@@ -32,6 +43,7 @@ impl Recovery {
             clock,
             has_failed_call: AtomicBool::new(false),
             grace_end: AtomicU64::new(0),
+            lost_before: AtomicU64::new(0),
             shared_releases: Mutex::default(),
         }
     }
@@ -48,11 +60,21 @@ impl Recovery {
 
     /// Whether the outage has affected this client. An idle one is no witness, so a test suite that
     /// starts a new server for each test never waits.
-    pub(super) fn is_witness(&self, config: &Config) -> bool {
-        self.has_failed_call.load(SeqCst) || config.activity.stake() > Demand::Nothing
+    fn is_witness(&self, config: &Config) -> bool {
+        self.has_failed_call.load(SeqCst) || config.activity.clients().stake() > Demand::Nothing
     }
 
-    pub(super) fn expect_grace(&self, end: Instant) {
+    fn note_loss(&self, before_micros: Option<u64>) {
+        self.lost_before
+            .fetch_max(before_micros.unwrap_or(0), SeqCst);
+    }
+
+    pub(super) fn lost_before(&self) -> Option<Duration> {
+        let micros = self.lost_before.load(SeqCst);
+        (micros != 0).then(|| Duration::from_micros(micros))
+    }
+
+    fn expect_grace(&self, end: Instant) {
         self.grace_end.fetch_max(end.as_nanos(), SeqCst);
     }
 
@@ -65,7 +87,7 @@ impl Recovery {
     }
 
     /// The oldest is first.
-    pub(super) fn shared_releases(&self) -> Vec<Release> {
+    fn shared_releases(&self) -> Vec<Release> {
         self.releases().clone().into()
     }
 

@@ -1,0 +1,69 @@
+//! A store behind a user's wrapper keeps every protection that it has on its own.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold::{
+    Client, ErrorKind, JobCall,
+    backend::{self, Backend},
+};
+use leasehold_testkit::servers::{Data, RedisServer};
+
+use super::{
+    crash::{due_a_minute_ago, snapshotting, until_restored},
+    peer::{LONG, SOON},
+};
+use crate::common::{assert_error, connect, retry};
+
+/// Forwards only the methods without which it would not compile.
+#[derive(Debug)]
+struct Wrapper(Arc<dyn Backend>);
+
+impl Backend for Wrapper {
+    backend::forward!(to self.0, except acquire_all, downgrade, annotate, ask_to_release, diagnose,
+        explain_timeout, known_blocker, expect_hand_off);
+}
+
+async fn wrapped(server: &RedisServer) -> Client {
+    let url = server.url();
+    let store = retry(&url, || backend::connect(&url)).await;
+    // A reclaim must pass the token base too, which is a wrapper of the library's own.
+    let builder = Client::builder().token_base(1 << 40);
+    builder.build(Wrapper(store)).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrapped_store_keeps_its_lock_through_a_crash() {
+    let mut server = snapshotting().await;
+    let client = wrapped(&server).await;
+    let guard = client.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    server.restart(Data::Kept);
+    until_restored(&client, &guard).await;
+    let rival = connect(&server.url()).await;
+    let refused = rival.lock("a").try_acquire().await.unwrap_err();
+    assert!(refused.kind().is_busy(), "{refused}");
+    guard.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrapped_store_repeats_no_occurrence_after_a_crash() {
+    let mut server = snapshotting().await;
+    let cron = due_a_minute_ago();
+    let job = |client: &Client| client.lock("invoices").cron(cron.clone());
+    let first = wrapped(&server).await;
+    std::assert_matches!(job(&first).call().await, Ok(JobCall::Run(_)));
+    first.shutdown(SOON).await.unwrap();
+    server.restart(Data::Kept);
+    let error = job(&wrapped(&server).await).call().await.unwrap_err();
+    assert_error(&error, ErrorKind::Busy, "unconfirmed");
+}
+
+#[tokio::test]
+async fn a_wrapped_store_keeps_its_lock_beside_a_blocked_runtime() {
+    const TTL: Duration = Duration::from_secs(3);
+    let server = RedisServer::start();
+    let lock = wrapped(&server).await.lock("a").with_ttl(TTL);
+    let guard = lock.acquire().await.unwrap();
+    std::thread::sleep(TTL * 2);
+    guard.check().unwrap();
+    guard.release().await.unwrap();
+}
