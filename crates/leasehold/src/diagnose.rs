@@ -164,7 +164,8 @@ fn unread(check: Check, error: &Error) -> Finding {
 /// Adds a finding for each step that succeeds, and ends with that of the first that does not.
 async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Finding> {
     let clock = client.clock();
-    let (ttl, begun) = (client.defaults().ttl.get(), clock.now());
+    let ttl = client.defaults().ttl.get();
+    let begun = clock.now();
     let latency = client.inspect(NAME).await.map(|_| clock.now() - begun);
     // A store without minimum holds may refuse more than the client's own TTL. Elsewhere the trial
     // needs more on a slow network, because its steps delay the renewals of its own lock.
@@ -224,7 +225,8 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
         None => HAND_OVER.unknown("the waiter did not appear in the queue"),
     });
 
-    let (owner, releasing) = (second.owner().clone(), clock.now());
+    let owner = second.owner().clone();
+    let releasing = clock.now();
     let released = second.release().await;
     released.map_err(|error| broken(RELEASE, &error))?;
     let span = clock.now() - releasing;
@@ -256,7 +258,9 @@ async fn remaining(client: &Client, owner: &Owner) -> Result<Option<Duration>> {
 async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let shared = &client.driver().shared;
     let stranger = shared.new_owner(holder.name(), &client.defaults().label);
-    let (name, mode, ttl) = (holder.name(), holder.mode(), holder.ttl());
+    let name = holder.name();
+    let mode = holder.mode();
+    let ttl = holder.ttl();
     let request = Request::new(name.clone(), stranger.clone(), mode, ttl);
     let acquired = client
         .bounded(
@@ -324,7 +328,8 @@ async fn hand_over(
 /// Whether somebody has joined the queue in time, where the store has one that shows.
 async fn wait_for_waiter(client: &Client, limit: Duration) -> bool {
     let clock = client.clock();
-    let (end, mut pause) = (clock.now().after(limit), Duration::from_millis(5));
+    let end = clock.now().after(limit);
+    let mut pause = Duration::from_millis(5);
     while client.capabilities().fair {
         clock.sleep_until(clock.now().after(pause)).await;
         if client.inspect(NAME).await.is_ok_and(|it| it.waiting() > 0) {

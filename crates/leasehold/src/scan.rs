@@ -33,7 +33,8 @@ impl Client {
         is_enough: impl Fn(usize) -> bool + Send,
     ) -> Result<Listing> {
         let shared = &self.driver().shared;
-        let (mut listing, mut may_restart) = (Listing::default(), true);
+        let mut listing = Listing::default();
+        let mut may_restart = true;
         let (mut cursor, mut read): (Option<Cursor>, _) = (None, 0);
         loop {
             let from = cursor.as_ref();

@@ -249,8 +249,11 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
     count: usize,
     attempt: impl Fn(usize) -> F + Send,
 ) -> Result<T, Option<E>> {
-    let (mut fresh, mut failed) = (0..count, VecDeque::new());
-    let (mut running, mut error, mut is_due) = (Vec::new(), None, false);
+    let mut fresh = 0..count;
+    let mut failed = VecDeque::new();
+    let mut running = Vec::new();
+    let mut error = None;
+    let mut is_due = false;
     loop {
         let next = (fresh.next()).or_else(|| mem::take(&mut is_due).then(|| failed.pop_front())?);
         running.extend(next.map(|at| (at, Box::pin(attempt(at)))));

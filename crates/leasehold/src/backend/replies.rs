@@ -34,7 +34,8 @@ impl<'a> Replies<'a> {
         let answers = self.answers.into_iter().enumerate();
         let answers = answers.map(|(at, it)| change(at, it)).collect();
         let late = self.late.into_iter().map(|(positions, reply)| {
-            let (change, own) = (Arc::clone(&change), positions.clone());
+            let change = Arc::clone(&change);
+            let own = positions.clone();
             let reply: BoxFuture<'a, Answers> = Box::pin(async move {
                 let answers = own.into_iter().zip(reply.await);
                 answers.map(|(at, it)| change(at, it)).collect()

@@ -136,7 +136,8 @@ fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<A
 
 /// Renews `lease` without binding it to this process.
 async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Result<Ttl> {
-    let (shared, renewal) = (&driver.shared, lease.renewal());
+    let shared = &driver.shared;
+    let renewal = lease.renewal();
     let until = now.after(shared.settings.call_timeout);
     let send = || shared.backend.detach(CallContext::NORMAL, &renewal);
     let answer = shared.timeout(until, what, shared.retried(send));

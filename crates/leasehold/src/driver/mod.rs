@@ -156,7 +156,8 @@ impl Driver {
         if shared.is_forked() {
             self.check_usable()?;
         }
-        let (begun, before) = (shared.clock.now(), shared.unconfirmed().0);
+        let begun = shared.clock.now();
+        let before = shared.unconfirmed().0;
         shared.closing.store(true, Ordering::Release);
         shared.broadcast(Event::Shutdown);
         let until = begun.after(limit);

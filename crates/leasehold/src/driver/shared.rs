@@ -273,7 +273,8 @@ impl Shared {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let now = self.clock.now();
-        let (spare, call_timeout) = ((deadline - now) / 2, self.settings.call_timeout);
+        let spare = (deadline - now) / 2;
+        let call_timeout = self.settings.call_timeout;
         // A read can take several round trips.
         let expected = 4 * self.latencies.last();
         if self.latencies.silence(now) < hedge::DELAY

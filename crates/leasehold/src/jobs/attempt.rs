@@ -48,8 +48,10 @@ impl Call<'_> {
             }
         }
         self.refuse_job_names().await?;
-        let (began, mut pause) = (clock.now(), Duration::from_millis(25));
-        let (mut own_lock, mut other_lock) = (Sighting::default(), Sighting::default());
+        let began = clock.now();
+        let mut pause = Duration::from_millis(25);
+        let mut own_lock = Sighting::default();
+        let mut other_lock = Sighting::default();
         loop {
             if self.job.is_late_start
                 && let Some(ending) = self.recheck_late_start(occurrence).await?
@@ -159,12 +161,14 @@ impl Call<'_> {
         busy: Error,
         occurrence: &Occurrence,
     ) -> Attempt {
-        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let client = &self.job.terms.client;
+        let name = self.job.terms.name();
         let (clock, Some(holder)) = (client.clock(), sighting.holder.clone()) else {
             return Attempt::Unconfirmed(busy);
         };
         // A holder renews after a third of its TTL.
-        let (began, limit) = (clock.now(), self.spec.ttl.get() / 2 + MARKER_DELAY);
+        let began = clock.now();
+        let limit = self.spec.ttl.get() / 2 + MARKER_DELAY;
         let pause = (self.spec.ttl.get() / 12).min(MAX_POLL);
         loop {
             let poll = self.poll(occurrence, clock.now() - began, pause);
@@ -175,7 +179,8 @@ impl Call<'_> {
                 let mut holders = status.holders.into_iter();
                 sighting.update(holders.find(|it| it.value == holder.value), clock.now());
             }
-            let (markers, run) = (markers.unwrap_or_default(), record.ok().flatten());
+            let markers = markers.unwrap_or_default();
+            let run = record.ok().flatten();
             let is_recorded = run.is_some_and(|it| Some(it.last_run.fencing_token) == holder.token);
             if is_recorded
                 || has_marker(occurrence, &markers)
@@ -201,7 +206,8 @@ impl Call<'_> {
 
     /// Returns whether it has removed `kept`.
     async fn evict(&self, kept: &Holder, markers: &[Marker]) -> Result<bool> {
-        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let client = &self.job.terms.client;
+        let name = self.job.terms.name();
         let is_removed = client.force_release(name, &kept.value).await?;
         let left = kept.remaining.unwrap_or_default();
         let is_of_a_run = markers.iter().any(|it| Some(it.token) == kept.token);

@@ -98,7 +98,8 @@ pub(super) fn advise_retry(error: Error) -> Error {
 /// Force-releases `kept` once this client is first in the queue. The name is thus never free
 /// for a scheduled call.
 async fn evict(terms: &Terms, kept: &Holder) -> Result<()> {
-    let (client, name) = (&terms.client, terms.name());
+    let client = &terms.client;
+    let name = terms.name();
     let clock = client.clock();
     let id = client.driver().shared.client.id();
     let is_own = |owner: &str| Owner::parse(owner).is_ok_and(|it| it.is_of(id));

@@ -174,7 +174,9 @@ impl Markers {
             retention: retention.min(Ttl::MAX_HOLD),
             finalized: CancellationToken::new(),
         });
-        let (task, run, flush) = (Arc::clone(&own), Arc::clone(run), Arc::clone(flush));
+        let task = Arc::clone(&own);
+        let run = Arc::clone(run);
+        let flush = Arc::clone(flush);
         caller.observe(|observer| task.follow(run, observer, flush));
         own
     }
@@ -216,7 +218,8 @@ impl OwnMarker {
 
     /// Removes the marker of work that never started, with retries.
     pub(super) async fn remove(&self) {
-        let (writer, owners) = (&self.markers.0, [&self.owner]);
+        let writer = &self.markers.0;
+        let owners = [&self.owner];
         writer.retry(|| writer.remove(&owners)).await;
     }
 
@@ -247,7 +250,8 @@ impl OwnMarker {
     }
 
     async fn update(&self, run: &RunChannel, ended: &CancellationToken) {
-        let (writer, owner) = (&self.markers.0, &self.owner);
+        let writer = &self.markers.0;
+        let owner = &self.owner;
         let is_kept = |it: Run| it.marker() != MarkerAction::Cancel;
         let is_final = |it: Run| it.marker() == MarkerAction::Finalize;
         if !run.reaches(is_kept, ended.cancelled()).await {

@@ -60,7 +60,8 @@ impl<'a> Call<'a> {
             let error = Error::new(ErrorKind::Invalid, "a cron schedule cannot be unaligned");
             return Err(error.with_hint("use a period for interval timers"));
         }
-        let (client, spec) = (&job.terms.client, job.terms.ask(Mode::Exclusive)?);
+        let client = &job.terms.client;
+        let spec = job.terms.ask(Mode::Exclusive)?;
         client.require_jobs()?;
         client.driver().check_accepting()?;
         cron.advice().into_iter().for_each(warnings::advise);
@@ -69,7 +70,8 @@ impl<'a> Call<'a> {
             if name == spec.name.as_str() {
                 return Err(job_name_error(name));
             }
-            let (name, min_hold) = (Name::new(name)?, None);
+            let name = Name::new(name)?;
+            let min_hold = None;
             Ok(LockSpec {
                 name,
                 min_hold,
@@ -195,7 +197,8 @@ impl<'a> Call<'a> {
 
     /// A manual run belongs to the latest occurrence, whatever its deadline and markers say.
     pub(super) async fn acquire_now(self) -> Result<JobGuard> {
-        let (terms, clock) = (&self.job.terms, self.job.terms.client.clock());
+        let terms = &self.job.terms;
+        let clock = self.job.terms.client.clock();
         self.refuse_job_names().await?;
         if let Some(first) = self.also.first() {
             self.observe_locks_after(first.name.as_str(), false).await;
@@ -372,12 +375,11 @@ impl<'a> Call<'a> {
     }
 
     async fn report_skip(&self, occurrence: Occurrence, markers: Vec<Marker>) {
-        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let client = &self.job.terms.client;
+        let name = self.job.terms.name();
         let record = client.record_writer(name).ok().filter(|_| self.job.record);
-        let (plan, review) = (
-            self.plan(&occurrence, false),
-            self.review(occurrence, markers),
-        );
+        let plan = self.plan(&occurrence, false);
+        let review = self.review(occurrence, markers);
         if let (Err(failure), Some(record)) = (
             review.report_skip(name, record.as_ref(), plan).await,
             &record,
@@ -387,7 +389,8 @@ impl<'a> Call<'a> {
     }
 
     async fn note_skip(&self, occurrence: Occurrence) {
-        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let client = &self.job.terms.client;
+        let name = self.job.terms.name();
         if self.job.record
             && let Ok(record) = client.record_writer(name)
             && let Ok(markers) = self.read_markers().await

@@ -88,7 +88,8 @@ async fn race(
             .put_once(cx, path, Some(seen), &attempt(objects))
             .await
     };
-    let (mut winners, mut throttled) = (Vec::new(), false);
+    let mut winners = Vec::new();
+    let mut throttled = false;
     for outcome in <[_; 2]>::from(tokio::join!(rival(), rival())) {
         match outcome {
             Err(failure) if is_throttled(&failure) => throttled = true,

@@ -60,7 +60,8 @@ impl Objects {
         prefix: &str,
         after: Option<Path>,
     ) -> Result<(Vec<(String, Option<Found<Version>>)>, Option<Path>), Failure> {
-        let (folder, store) = (&self.config.folder, &self.config.store);
+        let folder = &self.config.folder;
+        let store = &self.config.store;
         // S3's directory buckets list in no order, so they are listed whole, as one page.
         let is_sorted = !store.to_string().contains("--x-s3");
         let stem = keys::stem(folder, prefix);
@@ -70,14 +71,17 @@ impl Objects {
             Some(offset) => store.list_with_offset(within, offset),
             None => store.list(within),
         };
-        let (mut found, mut count, mut previous) = (Vec::new(), 0, offset);
+        let mut found = Vec::new();
+        let mut count = 0;
+        let mut previous = offset;
         loop {
             let next = poll_fn(|context| objects.as_mut().poll_next(context));
             let next = self.answer(cx, Sent::No, async { next.await.transpose() });
             let Some(object) = next.await?.map_err(|it| failure::from(it, Sent::No))? else {
                 return Ok((found, None));
             };
-            let (path, e_tag) = (object.location, object.e_tag);
+            let path = object.location;
+            let e_tag = object.e_tag;
             let is_behind = |stem: &str| path.as_ref() > stem && !path.as_ref().starts_with(stem);
             // A console marks a folder by an object whose name ends in a slash. Without that slash,
             // which is lost here, it is out of order, and comes again behind itself.

@@ -61,7 +61,8 @@ impl Bucket {
 
     async fn open(config: Config) -> Result<Self, Failure> {
         let settings = config.settings();
-        let (clock, limit) = (config.clock.clone(), config.connect_timeout);
+        let clock = config.clock.clone();
+        let limit = config.connect_timeout;
         let objects = Objects::new(config);
         let cx = &CallContext::connecting(limit);
         let proof = canary::prove(cx, &objects);

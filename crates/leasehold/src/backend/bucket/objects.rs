@@ -120,7 +120,8 @@ impl Objects {
         let answer = async {
             let answer = self.config.store.get(path).await?;
             let answered = answer.extensions.get().map_or(0, |AnsweredAt(at)| *at);
-            let (version, age) = (Version::found(&answer), age(&answer));
+            let version = Version::found(&answer);
+            let age = age(&answer);
             let text = match answer.meta.size {
                 0..=LARGEST => answer.bytes().await?,
                 _ => "another's".into(),
@@ -316,7 +317,8 @@ impl Version {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.strip_prefix('\n')?.split('\n');
         let mut line = || Some(lines.next()?.to_owned()).filter(|line| !line.is_empty());
-        let (e_tag, version) = (line(), line());
+        let e_tag = line();
+        let version = line();
         let is_any = e_tag.is_some() || version.is_some();
         is_any.then_some(Self(UpdateVersion { e_tag, version }))
     }

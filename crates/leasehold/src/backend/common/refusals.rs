@@ -140,7 +140,8 @@ impl Activity {
 
     /// Notes that a login uses `password`, possibly in place of the result of a `pending` call.
     pub(super) fn note_password(&self, password: &str, pending: Option<Call<Credentials>>) {
-        let (mut fallback, password) = (self.refusals().fallback(), digest(password));
+        let mut fallback = self.refusals().fallback();
+        let password = digest(password);
         match pending {
             Some(_) if fallback.was_refused => {}
             None if fallback.password != password => {}
@@ -280,7 +281,8 @@ mod tests {
     async fn a_waiter_is_refused_fewer_than_ten_times_in_any_three_minutes() {
         for (concurrent, changes_from) in [(1, 0), (8, 0), (1, 30), (8, 179), (3, 400), (1, 9999)] {
             let (activity, _demand, _) = reporting(Demand::Pending);
-            let (mut first, mut seconds) = (Vec::new(), vec![0; concurrent]);
+            let mut first = Vec::new();
+            let mut seconds = vec![0; concurrent];
             for _ in 0..concurrent {
                 first.push(admit(&activity, "0").await.unwrap());
             }
@@ -302,7 +304,8 @@ mod tests {
         for concurrent in 1..=LIMIT {
             for changes_at in [0, 28, 100] {
                 let (activity, _demand, client) = reporting(Demand::Pending);
-                let (mut first, mut refused) = (Vec::new(), concurrent);
+                let mut first = Vec::new();
+                let mut refused = concurrent;
                 for _ in 0..concurrent {
                     first.push(admit(&activity, "old").await.unwrap());
                 }

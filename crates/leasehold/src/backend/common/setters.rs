@@ -70,7 +70,8 @@ macro_rules! config {
 
             /// The same for a store that is being opened, which shares no activity with others.
             pub(super) fn activated(mut self) -> Self {
-                let (clock, acknowledged) = (self.clock.clone(), self.acknowledged.clone());
+                let clock = self.clock.clone();
+let acknowledged = self.acknowledged.clone();
                 let runtime = self.placement.runtime(&clock);
                 if let Some(caller) = runtime.as_ref().and_then($crate::runtime::current_besides) {
                     self.password = self.password.map(|it| it.called_on(caller));

@@ -81,9 +81,11 @@ impl ClusterIds {
         members: &Members,
         start: &CancellationToken,
     ) -> Result<Vec<(usize, Header)>, Failure> {
-        let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut answers = Vec::new();
         for at in 0..members.config().members.len() {
-            let (member, start) = (members.only(at)?, start.clone());
+            let member = members.only(at)?;
+            let start = start.clone();
             let cx = cx.clone();
             tasks.spawn(async move { Some((at, identify_from(&cx, &member, &start).await?)) });
         }

@@ -95,7 +95,8 @@ const NO_LEASE: i64 = -1;
 /// Sees that a majority answers, that this user may read, that the hosts are one cluster and that
 /// leases can be renewed. Logs what the version is known to break.
 pub(super) async fn check(cx: &CallContext, store: &Store) -> Result<(), Failure> {
-    let (members, began) = (&store.members, Clock::system().now());
+    let members = &store.members;
+    let began = Clock::system().now();
     members.first_login(cx).await?;
     let renewal = async {
         store.keep_alive(cx, &[]).await?;
@@ -109,7 +110,8 @@ pub(super) async fn check(cx: &CallContext, store: &Store) -> Result<(), Failure
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
-        let (finding, acknowledged) = (version(&status.version), &members.config().acknowledged);
+        let finding = version(&status.version);
+        let acknowledged = &members.config().acknowledged;
         match weakness(&status.version) {
             _ if acknowledged.covers(&finding) => {}
             Some(DIVERGES) => acknowledged.log(&finding, &"etcd"),
@@ -130,10 +132,8 @@ async fn check_proxy(cx: &CallContext, store: &Store) -> Result<(), Failure> {
     if store.members.config().username.is_none() {
         return Ok(());
     }
-    let (anonymous, request) = (
-        store.members.anonymous()?,
-        TimeToLiveRequest { id: NO_LEASE },
-    );
+    let anonymous = store.members.anonymous()?;
+    let request = TimeToLiveRequest { id: NO_LEASE };
     let reply: Result<Reply<TimeToLiveResponse>, _> =
         anonymous.call(cx, rpc::TIME_TO_LIVE, &request).await;
     match reply.map_err(Failure::from) {
@@ -167,7 +167,8 @@ pub(super) async fn examine(cx: &CallContext, keys: &Keys<Store>) -> Vec<Finding
 }
 
 async fn each_member(members: &Arc<Members>) -> Vec<Finding> {
-    let (config, mut tasks) = (members.config(), JoinSet::new());
+    let config = members.config();
+    let mut tasks = JoinSet::new();
     for at in 0..config.members.len() {
         let only = members.only(at);
         tasks.spawn(async move {
@@ -226,7 +227,8 @@ fn member(status: &StatusResponse) -> Vec<Finding> {
 }
 
 fn quota(status: &StatusResponse) -> Finding {
-    let (size, used) = (status.size, status.size >> 20);
+    let size = status.size;
+    let used = status.size >> 20;
     let (quota, which) = match status.quota {
         ..=0 => (DEFAULT_QUOTA, "the default quota of "),
         quota => (quota, ""),

@@ -111,7 +111,8 @@ async fn queues(
             by_name.entry(name).or_default().push(kv.clone());
         }
     }
-    let (mut queues, mut partial) = (Vec::new(), Vec::new());
+    let mut queues = Vec::new();
+    let mut partial = Vec::new();
     for (name, kvs) in by_name {
         if seen.covers(&keys.prefix.queue(name)) {
             queues.push(read::queue(&keys.prefix, name, at, kvs));

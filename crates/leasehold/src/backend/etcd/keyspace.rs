@@ -33,7 +33,8 @@ pub(crate) struct Marked {
 impl Keyspace {
     /// Checks that a member responds.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
-        let (store, began) = (Store::new(config)?, Clock::system().now());
+        let store = Store::new(config)?;
+        let began = Clock::system().now();
         store.members.first_login(CallContext::NORMAL).await?;
         let keyspace = Self { store };
         let read = async { keyspace.read("~").await.map(drop) };

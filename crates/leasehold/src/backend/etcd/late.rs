@@ -39,7 +39,8 @@ impl<T: Send + Sync + 'static> LateReply<T> {
 
 impl LateReply<TxnResponse> {
     pub(super) fn part(&self, at: usize) -> Self {
-        let (reply, part) = (self.reply.clone(), Some(at));
+        let reply = self.reply.clone();
+        let part = Some(at);
         Self { reply, part }
     }
 

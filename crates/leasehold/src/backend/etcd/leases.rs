@@ -66,7 +66,8 @@ struct Terms {
 impl Drop for Inner {
     fn drop(&mut self) {
         if *self.is_tainted.get_mut() {
-            let (id, expiry) = (self.terms.id, self.clock.now().after(self.terms.length));
+            let id = self.terms.id;
+            let expiry = self.clock.now().after(self.terms.length);
             let _ = self.abandon.send(Abandoned { id, expiry });
         }
     }
@@ -305,7 +306,8 @@ impl Leases {
             let message = format!("etcd gives a lease of {granted} s where {seconds} s are needed");
             return Err(Failure::new(ErrorKind::Protocol, Sent::No, message));
         }
-        let (ttl, length) = (Duration::from_secs(seconds), span(granted));
+        let ttl = Duration::from_secs(seconds);
+        let length = span(granted);
         Ok(self.begin(Terms { id, ttl, length }, sent.after(length), clock))
     }
 

@@ -56,7 +56,8 @@ impl Members {
             logins: Logins::new(Arc::clone(&router)),
             router,
         });
-        let (weak, mut moves) = (Arc::downgrade(&members), members.moves());
+        let weak = Arc::downgrade(&members);
+        let mut moves = members.moves();
         let heartbeat = heartbeat(weak, members.moves(), config.activity.clone());
         spawn(async move {
             let dropped = async { while moves.changed().await.is_ok() {} };
@@ -141,7 +142,8 @@ impl Members {
         // Less than the call timeout, so that a release can still find the lock gone and succeed.
         let clock = Clock::system();
         let end = clock.now().after(self.config().call_timeout / 5 * 4);
-        let (tries, overtaken) = (&AtomicU32::new(0), &Mutex::new(None));
+        let tries = &AtomicU32::new(0);
+        let overtaken = &Mutex::new(None);
         let once = |limit| {
             self.authorized(request.clone(), limit, move |request| {
                 tries.fetch_add(1, Relaxed);

@@ -77,7 +77,8 @@ impl<T: Transport> QueueStore for Keys<T> {
         waiting: Option<Ttl>,
         abandoned: impl Future<Output = ()> + Send,
     ) -> Result<EntryLeases, Failure> {
-        let (store, clock) = (&*self.store, &self.clock);
+        let store = &*self.store;
+        let clock = &self.clock;
         let give_up = async {
             clock.within(self.call_timeout, abandoned).await;
         };
@@ -183,7 +184,8 @@ impl<T: Transport> QueueStore for Keys<T> {
         value: &EntryValue,
         session: &EntryLeases,
     ) -> Result<(Queue, bool), Failure> {
-        let (key, span) = (entry.key.as_bytes(), self.prefix.queue(name.as_str()));
+        let key = entry.key.as_bytes();
+        let span = self.prefix.queue(name.as_str());
         let txn = TxnRequest {
             compare: vec![
                 unchanged(key, entry.version),
@@ -202,7 +204,8 @@ impl<T: Transport> QueueStore for Keys<T> {
             }
             answer => answer?,
         };
-        let (was_repeated, answer) = (answer.repeated, answer.value);
+        let was_repeated = answer.repeated;
+        let answer = answer.value;
         let range = range_of(&answer.responses, usize::from(answer.succeeded))?;
         Ok((
             self.queue(name, revision(answer.header.as_ref())?, range),
@@ -217,7 +220,8 @@ impl<T: Transport> QueueStore for Keys<T> {
         if_unchanged: bool,
         wants_head: bool,
     ) -> Result<Removed, Failure> {
-        let (key, prefix) = (entry.key.as_bytes(), &self.prefix);
+        let key = entry.key.as_bytes();
+        let prefix = &self.prefix;
         let name = prefix.split(key).map_or("", |(name, _)| name);
         // Reading who is next pays only under contention: if this entry had to wait itself.
         let waited = wants_head && entry.value().is_some_and(|value| value.since.is_none());

@@ -26,7 +26,8 @@ pub(super) async fn run(
     mut incoming: mpsc::UnboundedReceiver<Abandoned>,
 ) {
     // A first try waits too: a runtime that ends drops its holders' leases, and must not revoke them.
-    let (mut pending, mut pause) = (VecDeque::new(), hedge::CLEANUP);
+    let mut pending = VecDeque::new();
+    let mut pause = hedge::CLEANUP;
     loop {
         if pending.is_empty() {
             let Some(lease) = incoming.recv().await else {

@@ -120,10 +120,12 @@ impl Transport for Store {
         ids: &[i64],
     ) -> Result<Vec<TimeToLiveResponse>, Failure> {
         let mut answers = vec![TimeToLiveResponse::default(); ids.len()];
-        let (mut ids, mut tasks) = (ids.iter().enumerate(), JoinSet::new());
+        let mut ids = ids.iter().enumerate();
+        let mut tasks = JoinSet::new();
         loop {
             for (at, &id) in ids.by_ref().take(AT_ONCE - tasks.len()) {
-                let (members, request) = (Arc::clone(&self.members), TimeToLiveRequest { id });
+                let members = Arc::clone(&self.members);
+                let request = TimeToLiveRequest { id };
                 let cx = cx.clone();
                 tasks.spawn(
                     async move { (at, members.call(&cx, rpc::TIME_TO_LIVE, &request).await) },

@@ -201,7 +201,8 @@ enum End {
 impl Hearer {
     /// Returns `None` when the handle is gone.
     async fn run(&mut self, listeners: &Listeners) -> Option<()> {
-        let (members, mut has_run) = (Arc::clone(&self.store.members), false);
+        let members = Arc::clone(&self.store.members);
+        let mut has_run = false;
         loop {
             // A stream has to begin with a message.
             while self.watches.is_empty() {

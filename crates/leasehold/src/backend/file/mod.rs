@@ -112,7 +112,8 @@ impl File {
         let (calls, queue) = mpsc::channel(write_queue::QUEUE);
         let (sender, opened) = oneshot::channel();
         let thread = {
-            let (config, place) = (config.clone(), place.clone());
+            let config = config.clone();
+            let place = place.clone();
             move || start::run(&config, place, queue, sender)
         };
         thread::Builder::new()

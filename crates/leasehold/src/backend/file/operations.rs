@@ -54,7 +54,8 @@ impl Backend for File {
         request: &'a Request,
     ) -> BoxFuture<'a, Result<Attempt, Failure>> {
         Box::pin(async move {
-            let (key, request) = (self.key(&request.name), request.clone());
+            let key = self.key(&request.name);
+            let request = request.clone();
             let notifier = Arc::clone(&self.parts()?.notifier);
             self.call(1, Dropped::GivesUp, move |batch| {
                 let answer = batch.acquire(&key, &request)?;
@@ -87,7 +88,8 @@ impl Backend for File {
         min_hold: Option<Duration>,
     ) -> BoxFuture<'a, Result<Released, Failure>> {
         Box::pin(async move {
-            let (key, owner) = (self.key(name), owner.clone());
+            let key = self.key(name);
+            let owner = owner.clone();
             let notifier = Arc::clone(&self.parts()?.notifier);
             self.call(1, Dropped::GoesOn, move |batch| {
                 notifier.unwatch(&owner);
@@ -109,7 +111,8 @@ impl Backend for File {
         renewal: &'a Renewal,
     ) -> BoxFuture<'a, Result<Renewed, Failure>> {
         Box::pin(async move {
-            let (key, renewal) = (self.key(&renewal.name), renewal.clone());
+            let key = self.key(&renewal.name);
+            let renewal = renewal.clone();
             self.call(1, Dropped::GoesOn, move |batch| {
                 batch.change(&key, |entry, turn| entry.detach(&renewal, turn))
             })
@@ -140,7 +143,8 @@ impl Backend for File {
         renewal: &'a Renewal,
     ) -> BoxFuture<'a, Result<Renewed, Failure>> {
         Box::pin(async move {
-            let (key, renewal) = (self.key(&renewal.name), renewal.clone());
+            let key = self.key(&renewal.name);
+            let renewal = renewal.clone();
             self.call(1, Dropped::GoesOn, move |batch| {
                 batch.change(&key, |entry, turn| entry.downgrade(&renewal, turn))
             })
@@ -155,7 +159,8 @@ impl Backend for File {
         note: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Renewed, Failure>> {
         Box::pin(async move {
-            let (key, renewal) = (self.key(&renewal.name), renewal.clone());
+            let key = self.key(&renewal.name);
+            let renewal = renewal.clone();
             let note = note.map(str::to_owned);
             self.call(1, Dropped::GivesUp, move |batch| {
                 batch.change(&key, |entry, turn| {
@@ -184,7 +189,8 @@ impl Backend for File {
         cursor: Option<&'a Cursor>,
     ) -> BoxFuture<'a, Result<ScanStep, Failure>> {
         Box::pin(async move {
-            let (prefix, after) = (prefix.to_owned(), Cursor::text(cursor)?.map(str::to_owned));
+            let prefix = prefix.to_owned();
+            let after = Cursor::text(cursor)?.map(str::to_owned);
             self.read(move |reader| reader.scan(&prefix, after.as_deref()))
                 .await
         })
@@ -197,7 +203,8 @@ impl Backend for File {
         observed: &'a str,
     ) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move {
-            let (key, observed) = (self.key(name), observed.to_owned());
+            let key = self.key(name);
+            let observed = observed.to_owned();
             self.call(1, Dropped::GivesUp, move |batch| {
                 batch.change(&key, |entry, turn| {
                     let holder = entry.ask_to_release(&observed, turn);
@@ -216,7 +223,8 @@ impl Backend for File {
         observed: &'a str,
     ) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move {
-            let (key, observed) = (self.key(name), observed.to_owned());
+            let key = self.key(name);
+            let observed = observed.to_owned();
             self.call(1, Dropped::GoesOn, move |batch| {
                 batch.change(&key, |entry, turn| entry.force_release(&observed, turn))
             })

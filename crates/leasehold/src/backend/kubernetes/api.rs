@@ -167,7 +167,9 @@ impl Api {
         request: &Request<'_>,
     ) -> Result<Reply, Failure> {
         self.reload_if_due().await;
-        let (mut retries, mut moves, mut is_rechecked) = (0, 0, false);
+        let mut retries = 0;
+        let mut moves = 0;
+        let mut is_rechecked = false;
         loop {
             let (session, reply) = self
                 .exchange_unless_refused(cx, request, is_rechecked)
@@ -276,7 +278,8 @@ impl Api {
     /// Reloads in the background, so that a slow plugin delays no renewal. A client that holds
     /// nothing waits for that if its token may have expired during a pause.
     async fn reload_if_due(&self) {
-        let (session, now) = (self.session(), self.config.clock.now());
+        let session = self.session();
+        let now = self.config.clock.now();
         let due = session.reload_at;
         if due <= now
             && let Ok(reloading) = Arc::clone(&self.reloading).try_lock_owned()

@@ -15,9 +15,12 @@ use crate::{
 };
 
 pub(super) fn rejected(api: &Api, request: &Request<'_>, reply: &Reply) -> Failure {
-    let (server, verb, status) = (api.server(), request.verb, reply.status);
+    let server = api.server();
+    let verb = request.verb;
+    let status = reply.status;
     let origin = &api.session().access.origin.clone();
-    let (namespace, reason) = (&api.namespace, reason(reply));
+    let namespace = &api.namespace;
+    let reason = reason(reply);
     let denied = |message| Failure::new(ErrorKind::Denied, Sent::No, message);
     match status {
         401 => denied(format!("{server} rejected the credentials of {origin}"))
@@ -63,7 +66,8 @@ pub(super) fn starting(api: &Api, reply: &Reply) -> Failure {
 }
 
 pub(super) fn no_namespace(api: &Api) -> Failure {
-    let (namespace, server) = (&api.namespace, api.server());
+    let namespace = &api.namespace;
+    let server = api.server();
     Failure::invalid(format!("{server} has no namespace {namespace:?}"))
         .with_hint("create it, or name another: kubernetes://NAMESPACE")
 }

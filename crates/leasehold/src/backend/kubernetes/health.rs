@@ -56,7 +56,8 @@ pub(super) fn permission(api: &Api, verb: &str, is_allowed: bool) -> Finding {
 }
 
 pub(super) async fn diagnose(cx: &CallContext, api: &Api) -> Result<Vec<Finding>, Failure> {
-    let (mut findings, mut offset) = (vec![cluster(api)], None);
+    let mut findings = vec![cluster(api)];
+    let mut offset = None;
     for (verb, _) in VERBS {
         let review = json!({
             "apiVersion": "authorization.k8s.io/v1",
@@ -99,7 +100,9 @@ pub(super) async fn diagnose(cx: &CallContext, api: &Api) -> Result<Vec<Finding>
 
 fn cluster(api: &Api) -> Finding {
     let session = api.session();
-    let (access, namespace, server) = (&session.access, &api.namespace, api.server());
+    let access = &session.access;
+    let namespace = &api.namespace;
+    let server = api.server();
     let seen = format!("namespace {namespace:?} on {server}, by {}", access.origin);
     match access.verify == Verify::Full && access.server.scheme() == "https" {
         true => CLUSTER.good(seen),

@@ -264,7 +264,8 @@ impl Register for Leases {
                 reply => reply,
             };
             let Some(reply) = reply else { continue };
-            let (date, wall) = (reply.date, self.api.config.clock.wall_micros());
+            let date = reply.date;
+            let wall = self.api.config.clock.wall_micros();
             let found = Self::found(Lease::new(reply.body), date, wall);
             let lease = &found.version;
             if lease.is_coordinated() {
@@ -301,7 +302,8 @@ impl Register for Leases {
         };
         let state = register::wire::parse(change.text);
         let state = state.ok_or_else(|| Failure::invalid("the text is not a lock"))?;
-        let (name, next) = (seen.metadata("name"), seen.replacement(change, &state));
+        let name = seen.metadata("name");
+        let next = seen.replacement(change, &state);
         let request = Request {
             verb: "update",
             path: self.api.leases(&format!("/{name}?fieldManager={MANAGER}")),
@@ -384,7 +386,8 @@ mod tests {
     /// Server time in tenths of a second. The old Lease is on the fastest server.
     #[test]
     fn a_new_lease_starts_above_a_deleted_one_despite_skew() {
-        let (skew, tenth) = (MAX_SKEW * 10, SECOND / 10);
+        let skew = MAX_SKEW * 10;
+        let tenth = SECOND / 10;
         for (created, lifetime) in (1000..1010).flat_map(|it| (50..70).map(move |age| (it, age))) {
             let deleted = created + lifetime;
             let first = first_floor((created + skew) / 10, (created + skew + 9) * tenth);

@@ -60,7 +60,8 @@ impl Kubernetes {
 
     async fn open(config: Config) -> Result<Self, Failure> {
         let settings = config.settings();
-        let (clock, limit) = (config.clock.clone(), config.connect_timeout);
+        let clock = config.clock.clone();
+        let limit = config.connect_timeout;
         let api = api::Api::open(config).await?;
         let timed_out = format!("{} did not respond within {limit:?}", api.server());
         let cx = &CallContext::connecting(limit);

@@ -90,7 +90,8 @@ impl<'a> Stored<'a> {
     fn read(row: &'a Row) -> Result<Self, Error> {
         let number = |column| row.get::<i64>(column).unwrap_or(0);
         let positive = |number: i64| number.max(0).cast_unsigned();
-        let (entry, age) = (row.text(0), number(3));
+        let entry = row.text(0);
+        let age = number(3);
         let has_epoch = entry.is_some_and(|it| !it.is_empty());
         let base = if has_epoch { positive(number(1)) } else { 0 };
         let mut stored = Self {
@@ -105,7 +106,8 @@ impl<'a> Stored<'a> {
     }
 
     const fn rule(&self) -> tokens::Epoch<u64> {
-        let (base, since) = (self.base, self.now.saturating_sub_signed(self.age));
+        let base = self.base;
+        let since = self.now.saturating_sub_signed(self.age);
         tokens::Epoch { base, since }
     }
 
@@ -194,11 +196,13 @@ impl Epoch {
     /// Records the present server and table. It sets a base unless this is the first record, as far as
     /// this process can tell. Another client may be faster.
     pub(super) async fn advance(&self, cx: &CallContext, link: &Link) -> Result<(), Error> {
-        let (memory, now) = (self.memory(), link.config().clock.now());
+        let memory = self.memory();
+        let now = link.config().clock.now();
         let greatest = "SELECT COALESCE(MAX(token), 0) FROM leasehold_locks";
         let query = format!("SELECT {COLUMNS}, ({greatest}), ({CREATED}) FROM {FROM}");
         let reply = link.query(cx, &query).await?;
-        let (identity, row) = (self.identify(&reply, 6, now), reply.first()?);
+        let identity = self.identify(&reply, 6, now);
+        let row = reply.first()?;
         let stored = Stored::read(row)?;
         let Some(old) = stored.entry else {
             if memory.is_known {
@@ -212,7 +216,8 @@ impl Epoch {
         if stored.is_current(&identity, memory) {
             return Ok(());
         }
-        let (mut base, mut jumps) = (0, 0);
+        let mut base = 0;
+        let mut jumps = 0;
         if stored.epoch().is_some() || memory.is_known {
             let recent = stored.epoch().filter(|_| stored.age < 24 * 60 * MINUTE);
             jumps = (recent.map_or(0, |it| it.1)).saturating_add(stored.epoch().is_some().into());

@@ -158,7 +158,8 @@ impl Link {
         let repeat = &first.repeated();
         let _polling = self.polling.acquire().await;
         // A ping may come first.
-        let (clock, latency) = (&self.config().clock, self.pool.latency.get() * 3 / 2);
+        let clock = &self.config().clock;
+        let latency = self.pool.latency.get() * 3 / 2;
         let poll = |cx| self.retrying(cx, Request::Poll(statement));
         hedge::backed_up(clock, latency, poll(first), || poll(repeat))
             .await
@@ -236,7 +237,9 @@ impl Link {
     ) -> Result<Option<Response>, Error> {
         let config = self.config();
         let begun = config.clock.now();
-        let (mut has_moved, mut has_warned, mut was_denied) = (false, false, false);
+        let mut has_moved = false;
+        let mut has_warned = false;
+        let mut was_denied = false;
         let mut skips_ping = matches!(request, Request::Open { .. });
         loop {
             let mut pooled = self.take(cx, request, mem::take(&mut skips_ping)).await?;

@@ -128,7 +128,8 @@ impl Ticket {
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         self.begun = self.admit(clock).await?;
-        let (ticket, clock) = (Arc::new(self), clock.clone());
+        let ticket = Arc::new(self);
+        let clock = clock.clone();
         let login = catch_panic(login(Arc::clone(&ticket)));
         let (mut caller, outcome) = oneshot::channel();
         spawn(async move {
@@ -147,9 +148,11 @@ impl Ticket {
     }
 
     async fn admit(&self, clock: &Clock) -> Result<Instant, Failure> {
-        let (first_round, arrived) = (self.tally(|it| it.round), clock.now());
+        let first_round = self.tally(|it| it.round);
+        let arrived = clock.now();
         loop {
-            let (ended, now) = (self.logins.ended.notified(), clock.now());
+            let ended = self.logins.ended.notified();
+            let now = clock.now();
             let until = self.tally(|tally| {
                 // All who need a connection go at once when the server has answered, unless that
                 // was slow.
@@ -232,8 +235,10 @@ mod tests {
 
     /// Attempts a login about once a second for an hour. Returns how many reached the server.
     async fn connections(handshake: fn() -> BoxFuture<'static, Result<(), Error>>) -> u32 {
-        let (clock, logins) = (Clock::virtual_time(), Arc::default());
-        let (second, count) = (Duration::from_secs(1), AtomicU32::new(0));
+        let clock = Clock::virtual_time();
+        let logins = Arc::default();
+        let second = Duration::from_secs(1);
+        let count = AtomicU32::new(0);
         for _ in 0..3600 {
             let next = clock.now().after(second);
             let ticket = Ticket::new(&logins, ([127, 0, 0, 1], 1).into(), false);

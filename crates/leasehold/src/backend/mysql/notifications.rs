@@ -88,7 +88,8 @@ impl Notifications {
     pub(super) fn sending(&self, change: &Change<'_, i64>, now: Instant) -> Option<String> {
         let mut rows = Vec::new();
         for (client, message) in change.notifications {
-            let (client, mut state) = (client.to_string(), lock(&self.state));
+            let client = client.to_string();
+            let mut state = lock(&self.state);
             if message == NEXT_UP && state.listeners.contains_key(&client) {
                 state.may_return = Some(now);
             } else {
@@ -204,7 +205,8 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
 /// Waits until a poll is due. Without waiters, it is put off for a while if it would cost a login.
 async fn pause(state: &Mutex<State>, link: &Link, wake: &Notify) {
     let clock = &link.config().clock;
-    let (begun, has_waiters) = (clock.now(), || lock(state).has_waiters(clock.now()));
+    let begun = clock.now();
+    let has_waiters = || lock(state).has_waiters(clock.now());
     let is_next_up = || lock(state).is_next_up(clock.now());
     if !has_waiters() && !is_next_up() {
         let _ = clock.within(CALM - EAGER, wake.notified()).await;
@@ -239,9 +241,11 @@ async fn read(
          AND (message <> '{NEXT_UP}' OR written > UTC_TIMESTAMP(6) - INTERVAL 1 SECOND) ORDER BY id",
         clients.join(", ")
     );
-    let (mut present, mut has_heard) = (BTreeSet::new(), false);
+    let mut present = BTreeSet::new();
+    let mut has_heard = false;
     for row in link.poll(&select).await?.rows {
-        let (id, listener) = (row.get(0)?, row.text(1).and_then(|it| listeners.get(it)));
+        let id = row.get(0)?;
+        let listener = row.text(1).and_then(|it| listeners.get(it));
         if let Some((listener, message)) = listener.zip(row.text(2))
             && !known.contains(&id)
         {

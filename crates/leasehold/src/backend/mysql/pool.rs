@@ -155,7 +155,8 @@ impl Pool {
         };
         let tolerated = if writes { 0 } else { MOST - 1 };
         if let Some(row) = pooled.blocked_threads(tolerated).await?.get(tolerated) {
-            let (seconds, state) = (row.get::<u64>(1)?, row.text(2).unwrap_or("no state"));
+            let seconds = row.get::<u64>(1)?;
+            let state = row.text(2).unwrap_or("no state");
             pooled.put_back();
             let state = one_line(state);
             let message = format!("an earlier statement has been blocked for {seconds} s: {state}");
@@ -198,7 +199,8 @@ impl Pool {
     /// The most recently used connection that `is_usable`. A repeat gets only one that has just served
     /// a repeat: others may be dead, and on a slow server it would close them by being cancelled.
     fn take_idle(&self, cx: &CallContext, is_usable: impl Fn(&Idle) -> bool) -> Option<Idle> {
-        let (now, server) = (self.config.clock.now(), self.server.load(Ordering::Relaxed));
+        let now = self.config.clock.now();
+        let server = self.server.load(Ordering::Relaxed);
         let mut idle = lock(&self.idle);
         idle.retain(|it| it.session.server.salt == server);
         let newest = idle.last().map(|it| it.used);
@@ -222,7 +224,8 @@ impl Pool {
     }
 
     fn put(&self, session: Session, by_repeat: bool) {
-        let (mut idle, used) = (lock(&self.idle), self.config.clock.now());
+        let mut idle = lock(&self.idle);
+        let used = self.config.clock.now();
         if idle.len() == MOST {
             idle.remove(0);
         }
@@ -237,7 +240,8 @@ impl Pool {
 
     /// An idle connection once it has answered a ping, or another if that is ready earlier.
     async fn revive(self: &Arc<Self>, mut idle: Idle, cx: &CallContext) -> Result<Session, Error> {
-        let (clock, sent) = (&self.config.clock, self.config.clock.now());
+        let clock = &self.config.clock;
+        let sent = self.config.clock.now();
         let limit = cx.timeout(self.config.call_timeout);
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
@@ -266,7 +270,8 @@ impl Pool {
     /// A new connection, or one that becomes idle before a login may begin, while the login is
     /// overdue, or just after it has failed. A renewal and its repeats wait for no other login.
     async fn open(self: &Arc<Self>, cx: &CallContext) -> Result<Session, Error> {
-        let (clock, begun) = (&self.config.clock, self.config.clock.now());
+        let clock = &self.config.clock;
+        let begun = self.config.clock.now();
         let deadline = begun.after(cx.timeout(self.config.connect_timeout));
         let next = async {
             if cx.is_urgent() {
@@ -351,7 +356,8 @@ impl Pool {
         mut caller: oneshot::Sender<Result<Session, Error>>,
         by_repeat: bool,
     ) {
-        let (clock, begun) = (&self.config.clock, self.config.clock.now());
+        let clock = &self.config.clock;
+        let begun = self.config.clock.now();
         let abandoned = async {
             caller.closed().await;
             if let Ok(_permit) = self.orphans.try_acquire() {
@@ -402,7 +408,8 @@ impl Pool {
 impl PooledConnection<'_> {
     /// What the server answers in time.
     pub(super) async fn run(&mut self, script: String) -> Result<Vec<ResultSet>, Error> {
-        let (config, session) = (&self.pool.config, &mut self.session);
+        let config = &self.pool.config;
+        let session = &mut self.session;
         let unanswered = Unanswered(self.pool, (session.server.salt, session.thread));
         let request = session.connection.run(script);
         let limit = self.cx.timeout(config.call_timeout);

@@ -112,8 +112,10 @@ impl Topology {
         let setting = |name| settings.get(&format!("rpl_semi_sync_master_{name}"));
         let number = |name| setting(name).and_then(|it| it.parse::<u64>().ok());
         let acking = self.status.number("rpl_semi_sync_master_clients");
-        let (acking, awaited) = (acking.unwrap_or(0), number("wait_for_slave_count"));
-        let (all, awaited) = (self.replicas.unwrap_or(0).max(acking), awaited.unwrap_or(1));
+        let acking = acking.unwrap_or(0);
+        let awaited = number("wait_for_slave_count");
+        let all = self.replicas.unwrap_or(0).max(acking);
+        let awaited = awaited.unwrap_or(1);
         let mut findings = Vec::new();
         let mut risk = |seen: String, fix: &'static str| {
             findings.push(REPLICAS.risk(seen).with_fix(fix));

@@ -108,7 +108,8 @@ impl Table {
         let identifies = opens && self.was_held.load(Relaxed) || self.is_check_due();
         let select = query(key, identifies, None);
         for _ in 0..ADVANCES {
-            let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
+            let memory = self.epoch.memory();
+            let sent = self.link.config().clock.now();
             let reply = match insert.take() {
                 Some(insert) => {
                     self.link
@@ -118,7 +119,8 @@ impl Table {
                 None if opens => self.link.open(cx, &select, false).await?,
                 None => self.link.query(cx, &select).await?,
             };
-            let (server, row) = (&*reply.server, reply.first()?);
+            let server = &*reply.server;
+            let row = reply.first()?;
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
             // A holder's token may be passed on, which is wrong after a restore.
             let recheck = opens && row.text(8) == Some("0");
@@ -205,7 +207,8 @@ impl Table {
         changes: &[Change<'_, i64>],
         swap: Option<&Swap<'_, i64>>,
     ) -> Result<Swapped<i64>, Failure> {
-        let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
+        let memory = self.epoch.memory();
+        let sent = self.link.config().clock.now();
         let version = self.new_version();
         let pairs = changes
             .iter()
@@ -234,7 +237,8 @@ impl Table {
             Err(Some(reply)) => reply,
         };
         let winner = async {
-            let (server, row) = (&*reply.server, reply.first().ok()?);
+            let server = &*reply.server;
+            let row = reply.first().ok()?;
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
             let judged = (self.epoch).judge(cx, &self.link, (server, row), memory, false, identity);
             // Anything else is left to the next read.
@@ -251,9 +255,11 @@ impl Table {
     async fn sweep(&self, cx: &CallContext) -> Result<(), Error> {
         let select = format!("{UNUSED} LIMIT {PURGE_BATCH}");
         loop {
-            let (mut greatest, mut unchanged) = (0, Vec::new());
+            let mut greatest = 0;
+            let mut unchanged = Vec::new();
             for row in self.link.query(cx, &select).await?.rows {
-                let (name, version) = (row.bytes(0).unwrap_or_default(), row.get::<i64>(1)?);
+                let name = row.bytes(0).unwrap_or_default();
+                let version = row.get::<i64>(1)?;
                 unchanged.push(format!("name = {} AND version = {version}", binary(name)));
                 greatest = row.get::<i64>(2)?.max(greatest);
             }
@@ -409,7 +415,8 @@ fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
 
 /// The query for the next rows that are in use and whose names begin with `prefix`.
 fn page(prefix: &str, after: Option<&str>) -> String {
-    let (length, prefix) = (prefix.len(), binary(prefix.as_bytes()));
+    let length = prefix.len();
+    let prefix = binary(prefix.as_bytes());
     let after = binary(after.unwrap_or("").as_bytes());
     format!(
         "SELECT name, {VALUE} FROM leasehold_locks AS it WHERE NOT is_free AND name > {after} \

@@ -44,7 +44,8 @@ pub async fn acquire_all<S: QueueStore>(
 ) -> Result<MultiAttempt, Failure> {
     requests.iter().for_each(|it| ordered.check_name(&it.name));
     requests.iter().try_for_each(check::<S>)?;
-    let (sent, requests) = (ordered.clock.now(), requests.to_vec());
+    let sent = ordered.clock.now();
+    let requests = requests.to_vec();
     let borrow = |it: &Request| ordered.call(&it.name, &it.owner, Message::Lend);
     let loans: Vec<_> = requests.iter().map(borrow).collect();
     let transaction = spawn_on(&ordered.runtime, async move {
@@ -128,7 +129,8 @@ impl<S: QueueStore> Task<S> {
             && let Some((at, behind, _)) = &waiter.blocked
             && let [blocker] = &behind.blocker.entries[..]
         {
-            let (ordered, entries) = (&self.ordered, [waiter.entry.clone(), blocker.clone()]);
+            let ordered = &self.ordered;
+            let entries = [waiter.entry.clone(), blocker.clone()];
             let (kept, same) = join!(
                 ordered.keeps(CallContext::NORMAL, &waiter.session, sent),
                 ordered.store.check(CallContext::NORMAL, &entries)
@@ -247,10 +249,8 @@ impl<S: QueueStore> Task<S> {
         let Stage::Held(holder) = &mut self.stage else {
             return Ok(None);
         };
-        let (first, ttl) = (
-            first(&holder.session, ttl, min_hold),
-            holder.session.in_effect(ttl),
-        );
+        let first = first(&holder.session, ttl, min_hold);
+        let ttl = holder.session.in_effect(ttl);
         if first > ttl {
             holder.hold_until = holder.hold_until.max(Some(sent.after(first.get())));
             self.publish();

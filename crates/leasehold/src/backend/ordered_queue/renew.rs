@@ -21,8 +21,11 @@ pub async fn renew<S: QueueStore>(
     ordered: &Arc<OrderedQueue<S>>,
     renewals: &[Renewal],
 ) -> Vec<Result<Renewed, Failure>> {
-    let (sent, permits) = (ordered.clock.now(), Arc::new(Semaphore::new(AT_ONCE)));
-    let (mut batch, mut entries, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
+    let sent = ordered.clock.now();
+    let permits = Arc::new(Semaphore::new(AT_ONCE));
+    let mut batch = Vec::new();
+    let mut entries = Vec::new();
+    let mut sessions = Vec::new();
     let mut calls = Vec::new();
     for (at, renewal) in renewals.iter().enumerate() {
         let mut update = prepare(cx, ordered, renewal, Edit::None, sent);
@@ -141,6 +144,7 @@ fn send<S: QueueStore>(
     ordered: &Arc<OrderedQueue<S>>,
     update: Update,
 ) -> impl Future<Output = Result<Renewed, Failure>> + Send + use<S> {
-    let (name, owner) = (update.renewal.name.clone(), update.renewal.owner.clone());
+    let name = update.renewal.name.clone();
+    let owner = update.renewal.owner.clone();
     ordered.call(&name, &owner, move |reply| Message::Update(update, reply))
 }

@@ -136,13 +136,13 @@ impl<S: QueueStore> Task<S> {
             }
             return;
         }
-        let (session, ttl, seq) = (waiter.session.clone(), waiter.ttl, waiter.seq);
+        let session = waiter.session.clone();
+        let ttl = waiter.ttl;
+        let seq = waiter.seq;
         let blocked = waiter.blocked.as_ref().map(|it| (it.0, it.1.clone()));
-        let (name, owner, sent) = (
-            self.name.clone(),
-            self.owner.clone(),
-            self.ordered.clock.now(),
-        );
+        let name = self.name.clone();
+        let owner = self.owner.clone();
+        let sent = self.ordered.clock.now();
         match (self.refresh(seen, sent).await, blocked) {
             (Ok(Position::Holds(token)), _) => {
                 self.promote(token, first(&session, ttl, None));

@@ -102,10 +102,8 @@ impl<S: QueueStore> Task<S> {
         let (Stage::Held(holder), store) = (&self.stage, &self.ordered.store) else {
             return Ok(None);
         };
-        let (sessions, ttl) = (
-            &holder.possible_sessions,
-            holder.session.in_effect(renewal.ttl),
-        );
+        let sessions = &holder.possible_sessions;
+        let ttl = holder.session.in_effect(renewal.ttl);
         if sessions.is_empty() || holder.token != renewal.token || holder.session.is_over() {
             return Ok(None);
         }
@@ -276,7 +274,8 @@ impl<S: QueueStore> Task<S> {
     }
 
     fn edited(&self, stored: &EntryValue, edit: &Edit) -> EntryValue {
-        let (mut value, clock) = (stored.clone(), &self.ordered.clock);
+        let mut value = stored.clone();
+        let clock = &self.ordered.clock;
         match (edit, &self.stage) {
             (Edit::Downgrade, _) if value.mode == Mode::Exclusive => value.mode = Mode::Read,
             (Edit::Note(note), _) => value.note.clone_from(note),

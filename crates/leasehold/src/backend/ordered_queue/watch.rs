@@ -29,7 +29,8 @@ impl Drop for Watch {
 impl<S: QueueStore> Task<S> {
     /// Reports, after `pause` at the earliest, that `blocker` may have changed.
     pub(super) fn watch_blocker(&self, blocker: Blocker, pause: Duration) -> Watch {
-        let (ordered, name) = (Arc::clone(&self.ordered), self.name.clone());
+        let ordered = Arc::clone(&self.ordered);
+        let name = self.name.clone();
         let local = match &blocker.entries[..] {
             [entry] => entry
                 .value()
@@ -67,7 +68,8 @@ impl<S: QueueStore> Task<S> {
 
     /// Reports the deletion of a holder's entry. A new version is no loss.
     pub(super) fn watch_own(&self, mut entry: Entry) -> Watch {
-        let (ordered, name) = (Arc::clone(&self.ordered), self.name.clone());
+        let ordered = Arc::clone(&self.ordered);
+        let name = self.name.clone();
         let mut resume = ordered.clock.now().after(SETTLED);
         self.watch(async move {
             loop {
@@ -92,7 +94,8 @@ impl<S: QueueStore> Task<S> {
     }
 
     fn watch(&self, hint: impl Future<Output = Message<S>> + Send + 'static) -> Watch {
-        let (handle, hint) = (Arc::clone(&self.handle), Box::pin(hint));
+        let handle = Arc::clone(&self.handle);
+        let hint = Box::pin(hint);
         let task = spawn_on(
             &self.ordered.runtime,
             async move { handle.send(hint.await) },

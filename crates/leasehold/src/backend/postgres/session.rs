@@ -146,7 +146,8 @@ impl Session {
 
     /// Runs until nobody can give orders any more.
     pub(super) async fn run(mut self) {
-        let (clock, mut pause) = (self.config.clock.clone(), Duration::ZERO);
+        let clock = self.config.clock.clone();
+        let mut pause = Duration::ZERO;
         let activity = self.config.activity.clone();
         while !self.inbox.is_closed() {
             let Some(mut connection) = self.connection.take() else {
@@ -154,7 +155,8 @@ impl Session {
                 continue;
             };
             let is_probing = matches!(self.notify_probe, NotifyProbe::Probing(_));
-            let (incarnation, next_ping) = (self.executor.incarnation(), self.next_ping);
+            let incarnation = self.executor.incarnation();
+            let next_ping = self.next_ping;
             let ping_due = async {
                 clock.sleep_until(next_ping).await;
                 activity.until_active().await;
@@ -262,7 +264,8 @@ impl Session {
         query: Query<'_>,
         connection: &mut Connection,
     ) -> Result<(), Lost> {
-        let (config, sent) = (&*self.config, self.config.clock.now());
+        let config = &*self.config;
+        let sent = self.config.clock.now();
         self.is_listening = !matches!(query, Query::Unlisten) && !self.listeners.is_empty();
         let reply = async {
             let done = match query {
@@ -362,7 +365,8 @@ impl Session {
         work: &mut Work,
         connection: &mut Connection,
     ) -> Result<(), Lost> {
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         let mut next = Some(order);
         while let Some(order) = next {
             match order {

@@ -264,10 +264,8 @@ impl Register for Table {
         prefix: &str,
         cursor: Option<&Cursor>,
     ) -> Result<ScannedKeys<Self::Version>, Failure> {
-        let (prefix, after) = (
-            literal(prefix),
-            literal(Cursor::text(cursor)?.unwrap_or("")),
-        );
+        let prefix = literal(prefix);
+        let after = literal(Cursor::text(cursor)?.unwrap_or(""));
         let schema = &self.config.schema;
         let rows = self.fetch(cx, |tag| {
             Operation::Sql(format!(

@@ -155,7 +155,8 @@ impl Redis {
 
     /// Hears of leases that were adopted too, before the first renewal of each.
     pub(super) async fn listen_for(&self, renewals: &[Renewal]) {
-        let (clock, mut silent) = (&self.config.clock, Vec::new());
+        let clock = &self.config.clock;
+        let mut silent = Vec::new();
         for renewal in renewals {
             if let Some(channel) = self.router.adopt(&renewal.owner) {
                 for connection in self.servers.current() {

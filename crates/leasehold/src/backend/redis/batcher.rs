@@ -198,7 +198,8 @@ async fn gather(
     prefix: Prefix,
     mut asked: mpsc::UnboundedReceiver<(Ask, Caller)>,
 ) {
-    let (mut asks, mut batches) = (Vec::with_capacity(MOST), JoinSet::new());
+    let mut asks = Vec::with_capacity(MOST);
+    let mut batches = JoinSet::new();
     let mut in_flight = 0;
     while asked.recv_many(&mut asks, MOST).await > 0 {
         let grow = async {
@@ -228,10 +229,8 @@ async fn gather(
         let is_drop = |(ask, _): &(Ask, Caller)| ask.op == BatchedOp::Drop;
         let (drops, takes): (Vec<_>, Vec<_>) = asks.drain(..).partition(is_drop);
         for asks in [drops, takes].into_iter().filter(|it| !it.is_empty()) {
-            let (count, answer) = (
-                asks.len(),
-                answer(Arc::clone(&servers), prefix.clone(), asks),
-            );
+            let count = asks.len();
+            let answer = answer(Arc::clone(&servers), prefix.clone(), asks);
             batches.spawn(async move {
                 answer.await;
                 count

@@ -38,7 +38,8 @@ impl Redis {
         };
         let mut tasks = Vec::new();
         for connection in &connections {
-            let (connection, config) = (Arc::clone(connection), self.config.clone());
+            let connection = Arc::clone(connection);
+            let config = self.config.clone();
             tasks.push(spawn(
                 async move { examine(&connection, &config, false).await },
             ));
@@ -121,7 +122,8 @@ async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding
         return vec![REPLICA_CLOCK.unknown("ROLE or TIME failed on the primary")];
     };
     // Leaves time for the other checks.
-    let (mut tasks, limit) = (Vec::new(), config.call_timeout / 5);
+    let mut tasks = Vec::new();
+    let limit = config.call_timeout / 5;
     for (host, port, _) in replicas
         .into_iter()
         .flat_map(redis::from_redis_value::<(String, u16, i64)>)
@@ -164,7 +166,9 @@ async fn offset(
     time: impl Future<Output = Result<Value, Failure>>,
 ) -> Result<(i64, i64), Failure> {
     let now = || clock.now().as_millis().cast_signed();
-    let (sent, reply, received) = (now(), time.await?, now());
+    let sent = now();
+    let reply = time.await?;
+    let received = now();
     let (seconds, micros): (u32, u32) =
         redis::from_redis_value(reply).map_err(|_| failure::garbage("TIME"))?;
     let server = i64::from(seconds) * 1000 + i64::from(micros / 1000);

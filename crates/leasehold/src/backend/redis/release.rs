@@ -154,7 +154,8 @@ impl Redis {
     fn finish_behind(&self, call: Call) {
         const TRIES: usize = 600;
         const PAUSE: Duration = Duration::from_millis(100);
-        let (servers, clock) = (Arc::clone(&self.servers), self.config.clock.clone());
+        let servers = Arc::clone(&self.servers);
+        let clock = self.config.clock.clone();
         spawn(async move {
             for _ in 0..TRIES {
                 if servers.run(CallContext::NORMAL, &call).await.is_ok() {

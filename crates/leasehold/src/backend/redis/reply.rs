@@ -59,7 +59,8 @@ pub(super) fn vote(reply: &Value) -> Result<Vote, Failure> {
         }
         /// When one is asked about again that ends when another program pleases.
         const RECHECK: Duration = Duration::from_millis(100);
-        let (value, now) = (data(value)?, u64::try_from(number(now)?).ok()?);
+        let value = data(value)?;
+        let now = u64::try_from(number(now)?).ok()?;
         let remaining = millis(number(remaining)?);
         let holder = match LockValue::read(value) {
             LockValue::Foreign if value.is_empty() => Some(wrong_type(String::new(), remaining)),
@@ -90,7 +91,8 @@ pub(super) fn mark(reply: &Value) -> Result<(Mark, String), Failure> {
             return None;
         };
         let now = u64::try_from(number(now)?).ok()?;
-        let (since, config) = (string(since)?, string(config)?);
+        let since = string(since)?;
+        let config = string(config)?;
         let complete = |since: u64| Duration::from_millis((now / 1000).saturating_sub(since));
         let mark = Mark {
             now,
@@ -191,7 +193,8 @@ fn read_status(reply: &Value, name: &str) -> Option<(Status, bool)> {
     else {
         return None;
     };
-    let (kind, value) = (string(kind)?, data(value)?);
+    let kind = string(kind)?;
+    let value = data(value)?;
     let remaining = millis(number(remaining)?);
     let now = u64::try_from(number(now)?).ok()?;
     let parsed = LockValue::read(value);
@@ -234,10 +237,8 @@ fn waiting(owner: &[u8], ticket: u64, want: &Value, now: u64) -> Option<Waiting>
     let mut fields = string(want)?.splitn(9, '|');
     let mode = fields.next()?;
     let mut number = || fields.next()?.parse::<u64>().ok();
-    let (limit, weight) = (
-        u32::try_from(number()?).ok()?,
-        u32::try_from(number()?).ok()?,
-    );
+    let limit = u32::try_from(number()?).ok()?;
+    let weight = u32::try_from(number()?).ok()?;
     let (_ttl, _hold, alive) = (number()?, number()?, number()?);
     let mode = match (mode, limit) {
         ("x", _) => Mode::Exclusive,

@@ -19,7 +19,8 @@ pub(super) async fn run(
 ) -> Result<bool, Failure> {
     let status = inspect::one(cx, nodes, name).await?;
     let delete = |_, session: Arc<dyn Session>| {
-        let (name, observed) = (name.clone(), observed.to_owned());
+        let name = name.clone();
+        let observed = observed.to_owned();
         async move { session.force_release(&name, &observed).await }
     };
     let sessions = |has_answered: bool| {

@@ -96,7 +96,8 @@ fn has_quorum<T>(nodes: &Nodes, answers: &Answers<T>) -> bool {
 fn words(nodes: &Nodes, answers: &Answers<Status>) -> Vec<NodeView> {
     let voters = nodes.voters();
     let view = |at: usize| {
-        let (address, voter) = (nodes.members[at].address.clone(), &voters[at]);
+        let address = nodes.members[at].address.clone();
+        let voter = &voters[at];
         let (holders, failure) = match &answers[at] {
             Some(Ok(status)) => (Some(status.holders.clone()), None),
             Some(Err(failure)) => (None, Some(failure.to_string())),

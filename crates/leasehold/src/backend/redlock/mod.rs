@@ -102,7 +102,9 @@ impl Redlock {
                 nodes: Arc::clone(&nodes),
                 at,
             };
-            let (task, supervisor, queue) = (new_task(), new_task(), Arc::clone(&queue));
+            let task = new_task();
+            let supervisor = new_task();
+            let queue = Arc::clone(&queue);
             let running = nodes.spawn(async move {
                 tokio::select! { biased;
                     () = task.run(|| queue.listeners.tell(Event::NodeReconnected)) => {}

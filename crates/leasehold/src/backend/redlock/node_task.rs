@@ -272,7 +272,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_client_backs_off_from_a_node_that_stays_down() {
-        let (node, mut settings) = (Arc::new(Down::default()), Settings::new());
+        let node = Arc::new(Down::default());
+        let mut settings = Settings::new();
         settings.clock = Clock::virtual_time();
         let nodes = Nodes::new(
             vec![Arc::<Down>::clone(&node)],

@@ -29,7 +29,8 @@ impl Notify {
     /// No pause follows a holder that has passed the queue, or the next such call would take the
     /// lock in that pause, and so on for ever.
     fn next(origin: Origin, now: Instant) -> Self {
-        let (ticket, granted) = (origin.ticket, origin.granted_in_turn);
+        let ticket = origin.ticket;
+        let granted = origin.granted_in_turn;
         let delay = granted.map_or(Duration::ZERO, |it| streaks::hand_off_delay(it, now));
         Self::Next { ticket, delay }
     }
@@ -73,7 +74,8 @@ impl Release {
 /// Whose replies count, and where a release is sent now. A lagging node gets the releases of what it
 /// may have granted, so its load falls with the votes that skip it.
 fn targets(nodes: &Nodes, skipped: Set) -> (Vec<Voter>, Vec<Option<Arc<dyn Session>>>) {
-    let (mut voters, mut sessions) = (nodes.voters(), nodes.sessions());
+    let mut voters = nodes.voters();
+    let mut sessions = nodes.sessions();
     for (at, voter) in nodes.responsive(voters.clone()).into_iter().enumerate() {
         let is_left_out = match voter {
             Err(Exclusion::Silent) => true,
@@ -114,7 +116,8 @@ pub(super) async fn run(
     let mut round = Round::ask(nodes, sessions, |at, session| {
         Release::new(nodes, name, owner, notify).until(gone.clone().cancelled_owned(), at, session)
     });
-    let (mut gave, mut had_not) = (0, 0);
+    let mut gave = 0;
+    let mut had_not = 0;
     let mut limit = Timeout::new(&nodes.settings.clock, nodes.round_timeout);
     while let Some((at, answer)) = round.within(&mut limit).await {
         if voters[at].is_err() {

@@ -26,7 +26,8 @@ use crate::{
 
 /// Notes `renewals`, which may be of adopted leases, unless one is too long.
 fn admit(nodes: &Nodes, renewals: &[Renewal]) -> Result<(), Failure> {
-    let (max, now) = (nodes.settings.max_ttl, nodes.settings.clock.now());
+    let max = nodes.settings.max_ttl;
+    let now = nodes.settings.clock.now();
     if let Some(long) = renewals.iter().find(|it| it.ttl.get() > max) {
         let message = format!("a TTL of {:?} is above max_ttl, {max:?}", long.ttl.get());
         return Err(Failure::invalid(message));
@@ -146,7 +147,8 @@ impl Poll {
                     Reply::Failed
                 }
             };
-            let (leases, claim) = (&self.nodes.leases, &self.claims[index]);
+            let leases = &self.nodes.leases;
+            let claim = &self.claims[index];
             leases.note(&claim.owner, at, reply == Reply::Kept);
             let verdict = self.extensions[index].answered(at, reply);
             match verdict {
@@ -216,7 +218,8 @@ impl Poll {
         }
         for (at, claims) in lacking.into_iter().enumerate() {
             if let (Ok(session), false) = (&self.voters[at], claims.is_empty()) {
-                let (nodes, session) = (Arc::clone(&self.nodes), Arc::clone(session));
+                let nodes = Arc::clone(&self.nodes);
+                let session = Arc::clone(session);
                 writes.spawn(async move { restore_on(&nodes, at, &*session, claims).await });
             }
         }
@@ -231,7 +234,8 @@ async fn restore_on(nodes: &Nodes, at: usize, session: &dyn Session, mut claims:
         return;
     }
     for (claim, planted) in claims.iter().zip(session.extend(&claims, true).await) {
-        let (name, node) = (&claim.name, &nodes.members[at].address);
+        let name = &claim.name;
+        let node = &nodes.members[at].address;
         // A release in between may have been there first.
         if !leases.contains(&claim.owner) {
             let _ = session.release(name, &claim.owner, Notify::All).await;

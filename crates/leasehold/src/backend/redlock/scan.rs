@@ -58,7 +58,8 @@ async fn advance(
     from: &Position,
 ) -> Result<ScanStep, Failure> {
     let found = inspect::ask_among(cx, nodes, from.sessions.clone(), |at, session| {
-        let (prefix, progress) = (prefix.to_owned(), from.progress[at].clone());
+        let prefix = prefix.to_owned();
+        let progress = from.progress[at].clone();
         async move {
             match progress {
                 Progress::Start => session.scan(&prefix, None).await,
@@ -69,7 +70,8 @@ async fn advance(
     });
     let found = found.await?;
     let mut sessions = answering(&from.sessions, &found);
-    let (mut names, mut progress) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut progress = Vec::new();
     for answer in found {
         let (some, next) = answer.and_then(Result::ok).unwrap_or_default();
         names.extend(some);

@@ -216,7 +216,8 @@ impl<R: Register> Shared<R> {
         let is_remote =
             |it: &&Notice| !self.listeners.knows(&it.owner) || it.kind == NoticeKind::Revoked;
         let message = |notice: &Notice| {
-            let (key, notice) = (self.key(name), notice.clone());
+            let key = self.key(name);
+            let notice = notice.clone();
             (
                 notice.owner.client(),
                 Notification { key, notice }.to_text(),

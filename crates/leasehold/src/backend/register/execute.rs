@@ -76,7 +76,8 @@ impl<R: Register> Shared<R> {
                 }
                 Step::Apply(known) => {
                     self.observe_holds(name, &known);
-                    let (conditions, mut clocks) = (self.conditions(), self.clocks());
+                    let conditions = self.conditions();
+                    let mut clocks = self.clocks();
                     let base = self.base(&known);
                     clocks.grace = self.grace(&round.commands);
                     (self.names).at(name, |it| round.apply(it, known, base, &conditions, clocks))
@@ -96,7 +97,8 @@ impl<R: Register> Shared<R> {
                     }
                     // A value that cannot be parsed fails the next read.
                     let winner = winner.and_then(|it| self.parse(Some(it)).ok());
-                    let (seen, conditions) = (encoded.next.seen, self.conditions());
+                    let seen = encoded.next.seen;
+                    let conditions = self.conditions();
                     let random = || self.random.bits();
                     (self.names).at(name, |it| round.lost(it, seen, winner, &conditions, random))
                 }
@@ -148,7 +150,8 @@ impl<R: Register> Shared<R> {
         hinted: Option<&str>,
         opens: bool,
     ) -> Result<Swapped<R::Version>, Failure> {
-        let (mut unanswered, sent) = (Unanswered(self, drafts), self.clock.now());
+        let mut unanswered = Unanswered(self, drafts);
+        let sent = self.clock.now();
         let written = catch_panic(async {
             match drafts {
                 [only] if hinted.is_some() || only.is_contended() => {

@@ -94,14 +94,16 @@ impl<R: Register> Shared<R> {
     /// Notes how long the holds of `name` last, if its waiters poll in proportion to that.
     pub(super) fn observe_holds(&self, name: &Name, known: &Known<R::Version>) {
         if self.properties.has_cheap_reads && self.silence.is_there() {
-            let (now, is_own) = (self.now(), |it: &Owner| self.listeners.knows(it));
+            let now = self.now();
+            let is_own = |it: &Owner| self.listeners.knows(it);
             (self.names).at(name, |it| it.holds.observe(known, now, is_own));
         }
     }
 
     /// How long the waiter at `place` sleeps at most, if it gets no notifications.
     pub(super) fn poll_interval(&self, name: &Name, place: u32) -> Duration {
-        let (usual, latency) = (self.properties.pace.look_every, self.latency.get());
+        let usual = self.properties.pace.look_every;
+        let latency = self.latency.get();
         let interval = (self.names).known(name, |it| it.holds.poll_interval(place, latency));
         interval.flatten().map_or(usual, |it| it.min(usual))
     }
@@ -114,7 +116,8 @@ impl<R: Register> Shared<R> {
         if !hands_off || !self.properties.polls {
             return Vec::new();
         }
-        let (now, holders) = (self.now(), &draft.entry.members);
+        let now = self.now();
+        let holders = &draft.entry.members;
         let mut former = draft.before.members.iter();
         let former = former.find(|old| holders.iter().all(|it| it.owner != old.owner));
         let Some(former) =

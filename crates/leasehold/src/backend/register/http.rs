@@ -96,7 +96,8 @@ impl Pools {
     }
 
     pub(crate) fn checkout<'a>(&'a self, on_retired: &'a (dyn Fn() + Sync)) -> Checkout<'a> {
-        let (mut state, now) = (self.lock(), self.clock.now());
+        let mut state = self.lock();
+        let now = self.clock.now();
         let request = dial::Request::current();
         let is_repeat = request.as_ref().is_some_and(|it| it.cx.is_repeat());
         let is_fresh = |it: &Pool| now - it.answered.unwrap_or(it.created) < recent();
@@ -158,7 +159,8 @@ impl Checkout<'_> {
     /// Replaces a pool after a reset, unless it is too new to have idle connections. The address
     /// has responded, so it stays the first.
     fn retire(&self, state: &mut State) {
-        let (usual, clock) = (&state.usual, &self.pools.clock);
+        let usual = &state.usual;
+        let clock = &self.pools.clock;
         if Arc::ptr_eq(&usual.client, &self.client)
             && usual.answered.is_some()
             && clock.now() - usual.created >= recent()

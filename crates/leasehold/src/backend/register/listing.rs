@@ -39,7 +39,8 @@ impl<R: Register> Shared<R> {
         self: &Arc<Self>,
         keys: Vec<(String, Option<Found<R::Version>>)>,
     ) -> Result<Vec<Status>, Failure> {
-        let (mut entries, mut unread) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut unread = Vec::new();
         for (key, found) in keys {
             let Some(Ok(name)) = key.strip_prefix(&*self.prefix).map(Name::new) else {
                 continue;

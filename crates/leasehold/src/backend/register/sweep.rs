@@ -48,7 +48,8 @@ impl<R: Register> Shared<R> {
     /// Walks all keys once, from both ends. From one end alone, it would never catch up with names
     /// that rise faster than it advances.
     pub(super) async fn walk(self: &Arc<Self>) -> Result<(), Failure> {
-        let (mut range, mut pause) = (SweepRange::default(), PAUSE.0);
+        let mut range = SweepRange::default();
+        let mut pause = PAUSE.0;
         loop {
             let (keys, last) =
                 catch_panic(self.register.stale_keys(CallContext::NORMAL, &range)).await??;

@@ -206,7 +206,8 @@ impl<R: Register> Shared<R> {
                 return Ok(MultiAttempt::InGrace { until: grace.end });
             }
             let draft = |((request, command), known): ((&Request, _), _)| {
-                let (conditions, clocks) = (self.conditions(), self.clocks());
+                let conditions = self.conditions();
+                let clocks = self.clocks();
                 let base = self.base(&known);
                 let draft = self.names.at(&request.name, |it| {
                     it.draft(known, from_ref(command), base, &conditions, clocks)
@@ -246,7 +247,8 @@ impl<R: Register> Shared<R> {
         opens: bool,
     ) -> Result<Vec<Known<R::Version>>, Failure> {
         let spawn = |request: &Request| {
-            let (shared, name) = (Arc::clone(self), request.name.clone());
+            let shared = Arc::clone(self);
+            let name = request.name.clone();
             let read =
                 async move { catch_panic(shared.read(CallContext::NORMAL, &name, opens)).await? };
             spawn_on(&self.runtime, read)

@@ -86,7 +86,8 @@ impl ZooKeeper {
         config.tree()?;
         let sessions = Arc::new(Sessions::open(config.clone()).await?);
         let ordered = transport::start(Arc::clone(&sessions), &config, config.clock.clone())?;
-        let (listeners, stop) = (Arc::clone(&ordered.listeners), ordered.stop.clone());
+        let listeners = Arc::clone(&ordered.listeners);
+        let stop = ordered.stop.clone();
         spawn(async move {
             let tell = |change| match change {
                 Change::Over => listeners.tell(Event::SessionLost),

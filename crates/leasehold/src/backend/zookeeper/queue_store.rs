@@ -202,7 +202,8 @@ impl<T: Transport> QueueStore for Nodes<T> {
         self.authorized(|| async move {
             let session = session.ok_or_else(|| protocol("a node of another session"))?;
             // A server may lag: what it said is checked where writes are put in order.
-            let (check, data) = (source.map(versioned), value.write());
+            let check = source.map(versioned);
+            let data = value.write();
             match session.set(versioned(entry), &data, check).await {
                 Ok(mut results) => match results.pop() {
                     Some(MultiWriteResult::SetData { stat }) => Ok(Some(Entry {

@@ -71,7 +71,8 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
     let permit = permit.map_err(|it| shared.error(it))?;
     // Read before anything is sent: the validity of what is granted counts from here.
     let sent = shared.clock.now();
-    let (mut callers, mut requests) = (Vec::new(), Vec::<Request>::new());
+    let mut callers = Vec::new();
+    let mut requests = Vec::<Request>::new();
     for spec in specs {
         let caller = spec.begin(
             driver,

@@ -153,7 +153,8 @@ impl<'a> Acquiring<'a> {
         telemetry: &'a Telemetry,
     ) -> Result<Self> {
         let shared = &driver.shared;
-        let (began, settings) = (shared.clock.now(), &shared.settings);
+        let began = shared.clock.now();
+        let settings = &shared.settings;
         let deadlines = Deadlines::new(began, wait, settings.call_timeout, settings.bounds_waits);
         let terms = Terms {
             ttl: spec.ttl,
@@ -188,7 +189,8 @@ impl<'a> Acquiring<'a> {
 
     fn take_in(&mut self, answer: Result<Attempt, Failure>) -> Next {
         let shared = &self.driver.shared;
-        let (now, dice) = (shared.clock.now(), shared.random.dice());
+        let now = shared.clock.now();
+        let dice = shared.random.dice();
         let is_rejected = match &answer {
             Ok(answer) => self.machine.is_rejected(answer),
             Err(failure) => failure.sent() == Sent::No,
@@ -247,7 +249,8 @@ impl<'a> Acquiring<'a> {
 
     async fn rest(&mut self, until: Instant) -> Next {
         let shared = &self.driver.shared;
-        let (give_up, until) = (self.deadlines.give_up(), self.deadlines.wake_at(until));
+        let give_up = self.deadlines.give_up();
+        let until = self.deadlines.wake_at(until);
         let notified = self.caller.wait_for(|it| {
             let inbox = mem::take(it.lifecycle.inbox());
             // A grant leaves the other notifications unread: they may be about that grant.
@@ -283,7 +286,8 @@ impl<'a> Acquiring<'a> {
         } = self.spec;
         let began = self.hand_off.take().and_then(|it| it.valid_from(token));
         if let Some(began) = began.filter(|it| sent - *it <= ttl.get() / FRESH_FRACTION) {
-            let (renewed, dice) = (Some(Renewed::Renewed(*ttl)), shared.random.dice());
+            let renewed = Some(Renewed::Renewed(*ttl));
+            let dice = shared.random.dice();
             return self.machine.confirmed(sent, began, token, renewed, dice);
         }
         let renewal = Renewal::new(name.clone(), self.caller.owner.clone(), *mode, token, *ttl);
@@ -299,7 +303,8 @@ impl<'a> Acquiring<'a> {
         let answer = answer
             .map_err(|it| self.responses.last_failure = Some(it))
             .ok();
-        let (now, dice) = (shared.clock.now(), shared.random.dice());
+        let now = shared.clock.now();
+        let dice = shared.random.dice();
         self.machine.confirmed(now, sent, token, answer, dice)
     }
 

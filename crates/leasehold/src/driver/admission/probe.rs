@@ -19,7 +19,8 @@ pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
     let Ok(turn) = Arc::clone(&driver.shared.admission.probe).try_lock_owned() else {
         return;
     };
-    let (shared, name) = (Arc::clone(&driver.shared), name.clone());
+    let shared = Arc::clone(&driver.shared);
+    let name = name.clone();
     spawn_on(&driver.runtime, async move {
         let clock = &shared.clock;
         let probe = async {

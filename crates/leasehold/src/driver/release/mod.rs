@@ -124,7 +124,8 @@ pub(crate) fn remainder(shared: &Shared, state: &LockState) -> Duration {
 
 /// Why the release of `state` is not confirmed yet, with the lock's name.
 pub(super) fn last_failure(state: &LockState) -> String {
-    let (name, inner) = (state.name.as_str(), state.lock());
+    let name = state.name.as_str();
+    let inner = state.lock();
     match (&inner.release, inner.lifecycle.phase()) {
         (Some(Err(failure)), _) => format!("lock {name:?}: {failure}"),
         (_, Phase::Releasing(_)) => format!("lock {name:?}: no reply to the release yet"),
@@ -296,7 +297,8 @@ impl<'a> Attempts<'a> {
     async fn request(&self, limit: Instant) -> Result<Released, Failure> {
         const TIMER_SLACK: Duration = Duration::from_millis(5);
         let shared = self.shared;
-        let (began, is_answered) = (shared.clock.now(), &AtomicBool::new(false));
+        let began = shared.clock.now();
+        let is_answered = &AtomicBool::new(false);
         let failure = &Mutex::new(None);
         let failed = &Notify::new();
         let cx = &CallContext::NORMAL.with_send_by(limit.before(TIMER_SLACK));

@@ -85,8 +85,10 @@ impl<'a> Round<'a> {
     /// Waits for the store's answers for as long as a lease lacks one and is held. Returns the leases
     /// that the store has refused.
     async fn run(&self) -> Vec<Due> {
-        let (shared, clock) = (self.shared, &self.shared.clock);
-        let (begun, ttl) = (clock.now(), self.batch[0].held.ttl());
+        let shared = self.shared;
+        let clock = &self.shared.clock;
+        let begun = clock.now();
+        let ttl = self.batch[0].held.ttl();
         let has_failed = &AtomicBool::new(false);
         let delay = self.delay(has_failed);
         let overdue = begun.after(self.limit().max(delay(1)));
@@ -200,8 +202,10 @@ impl<'a> Round<'a> {
         sent: Instant,
         replies: &Replies<'_>,
     ) {
-        let (shared, answers) = (self.shared, &replies.answers);
-        let (now, ttl) = (self.shared.clock.now(), self.batch[0].held.ttl());
+        let shared = self.shared;
+        let answers = &replies.answers;
+        let now = self.shared.clock.now();
+        let ttl = self.batch[0].held.ttl();
         let count = answers.iter().flatten().count();
         if count == answers.len() {
             self.leave_window(sent, shared.renewal_answered(sent..now, ttl));
@@ -279,7 +283,8 @@ impl<'a> Round<'a> {
     /// How long to wait for a reply after so many requests. A repeat that `has_failed` has left no
     /// load on the store, so the next follows soon.
     fn delay(&self, has_failed: &AtomicBool) -> impl Fn(u32) -> Duration {
-        let (shared, soon) = (self.shared, self.limit());
+        let shared = self.shared;
+        let soon = self.limit();
         let left = self.batch[0].held.deadline() - shared.clock.now();
         let shortest_ttl = self.batch.iter().map(|it| it.renewal.ttl.get()).min();
         let longest = soon.max(hedge::renewal_spacing(shortest_ttl.unwrap_or_default()));

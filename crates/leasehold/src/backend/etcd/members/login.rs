@@ -111,7 +111,8 @@ impl Logins {
     /// Whether a token that gets no replies is replaced now. A member withholds its reply until it has
     /// applied the Raft index in a simple token, and a restore restarts that index.
     fn takes_refresh(&self) -> bool {
-        let (now, timeout) = (Clock::system().now(), self.router.config.call_timeout);
+        let now = Clock::system().now();
+        let timeout = self.router.config.call_timeout;
         let is_silent = lock(&self.router.silent_since).is_some_and(|it| now - it >= timeout);
         let mut next = lock(&self.next_refresh);
         let is_due = is_silent && now >= *next;

@@ -117,7 +117,8 @@ impl Router {
     /// Switches to a new connection that overtakes `used`.
     async fn probe(&self, cx: &CallContext, used: &InUse, interval: Duration) -> Health {
         let stagger = interval / 3;
-        let (clock, count) = (Clock::system(), self.endpoints.len());
+        let clock = Clock::system();
+        let count = self.endpoints.len();
         let attempt = |step: usize| async move {
             let at = (used.route.at + 1 + step) % count;
             let connection = Connection::new(&self.endpoints[at], &self.config);

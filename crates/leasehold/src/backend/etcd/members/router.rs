@@ -139,7 +139,8 @@ impl Router {
         on_overtaken: impl FnOnce(BoxFuture<'a, Result<A, Status>>) + Send,
     ) -> Outcome<A> {
         let used = lock(&self.in_use).clone();
-        let (route, connection) = (used.route, &used.connection);
+        let route = used.route;
+        let connection = &used.connection;
         let grpc = Grpc::new(connection.channel.clone());
         let mut grpc = grpc.max_decoding_message_size(LARGEST_ANSWER);
         let mut call = Box::pin(async move {

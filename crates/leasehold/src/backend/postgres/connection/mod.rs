@@ -83,9 +83,11 @@ impl Connection {
         id: u64,
         latency: Duration,
     ) -> Result<Self, Failure> {
-        let (mut server, mut is_from_source) = (config.server(server), false);
+        let mut server = config.server(server);
+        let mut is_from_source = false;
         let login = async {
-            let (source, activity) = (config.password.as_ref(), &config.activity);
+            let source = config.password.as_ref();
+            let activity = &config.activity;
             let own =
                 password::current_credentials(source, config.connect_timeout, activity).await?;
             let password = match own {
@@ -101,7 +103,8 @@ impl Connection {
                 None => server.password().await?,
             };
             let login = || transport::login(&server, &password);
-            let (address, current) = (server.to_string(), async { Some(password.clone()) });
+            let address = server.to_string();
+            let current = async { Some(password.clone()) };
             let attempt = activity.admit_login(&address, current).await?;
             // A slow refusal would count twice.
             let opened = match attempt.is_retry() {

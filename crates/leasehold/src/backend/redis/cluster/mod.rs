@@ -112,7 +112,8 @@ impl Cluster {
         })?;
         let stop = CancellationToken::new();
         let watcher = spawn({
-            let (slots, stop) = (Arc::clone(&slots), stop.clone());
+            let slots = Arc::clone(&slots);
+            let stop = stop.clone();
             async move {
                 tokio::select! { biased; () = stop.cancelled() => {} () = slots.watch() => {} }
             }
@@ -138,12 +139,14 @@ impl Cluster {
     pub(super) async fn probe(&self, cx: &CallContext) -> (Vec<Arc<Connection>>, Option<Failure>) {
         // The pings say more than its failure.
         let _ = self.slots.refreshed(cx).await;
-        let (config, nodes) = (self.slots.config(), self.slots.nodes());
+        let config = self.slots.config();
+        let nodes = self.slots.nodes();
         // Leaves the caller time to use those that respond.
         let limit = config.call_timeout / 5 * 2;
         let mut pings = Vec::new();
         for node in &nodes {
-            let (node, clock) = (Arc::clone(node), config.clock.clone());
+            let node = Arc::clone(node);
+            let clock = config.clock.clone();
             let ping = async move {
                 let connection = node.manager.connection(CallContext::NORMAL).await?;
                 match connection.ask(&redis::cmd("PING")).await {
@@ -153,7 +156,9 @@ impl Cluster {
             };
             pings.push(spawn(async move { clock.within(limit, ping).await }));
         }
-        let (mut connections, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
+        let mut connections = Vec::new();
+        let mut causes = Vec::new();
+        let mut kind = None;
         for (node, ping) in nodes.iter().zip(pings) {
             let failure = match ping.await {
                 Ok(Some(Ok(connection))) => {

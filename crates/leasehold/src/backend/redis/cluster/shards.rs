@@ -37,7 +37,8 @@ impl Cluster {
             replies.late.push((group, Box::pin(answers)));
         }
         let clock = &self.slots.config().clock;
-        let (began, mut limit) = (clock.now(), Duration::MAX);
+        let began = clock.now();
+        let mut limit = Duration::MAX;
         while let Some(Some(part)) = clock.within(limit, replies.next_late()).await {
             for (at, answer) in part {
                 if answer.is_ok() {

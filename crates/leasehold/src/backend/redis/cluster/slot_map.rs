@@ -111,7 +111,8 @@ impl SlotMap {
     /// Asks again and again.
     pub(super) async fn watch(&self) {
         const BREATH: Duration = Duration::from_millis(50);
-        let (clock, activity) = (&self.config.clock, &self.config.activity);
+        let clock = &self.config.clock;
+        let activity = &self.config.activity;
         loop {
             let _ = clock.within(RECHECK, self.doubted.notified()).await;
             if activity.is_idle() {
@@ -171,8 +172,10 @@ impl SlotMap {
             read(&connection.ask_all(&questions()).await.ok()?, &node.address).ok()
         };
         let mut asked: JoinSet<_> = self.nodes().into_iter().map(ask).collect();
-        let (clock, count) = (&self.config.clock, asked.len());
-        let (began, mut views) = (clock.now(), Vec::new());
+        let clock = &self.config.clock;
+        let count = asked.len();
+        let began = clock.now();
+        let mut views = Vec::new();
         let mut limit = self.config.call_timeout / 2;
         while let Some(Some(view)) = clock.within(limit, asked.join_next()).await {
             views.extend(view.ok().flatten());
@@ -215,7 +218,8 @@ impl SlotMap {
     /// The address of a primary with its slots, for messages.
     pub(super) fn describe(&self, node: &Node) -> String {
         let map = self.lock();
-        let (mut ranges, mut first) = (Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut first = 0;
         for run in map.owners.chunk_by(u16::eq) {
             let owner = map.nodes.get(usize::from(run[0]));
             if owner.is_some_and(|owner| owner.address == node.address) {
@@ -319,7 +323,8 @@ impl SlotMap {
 
     /// What one of the members says: one that there is a connection to, or any.
     async fn look(&self) -> Result<View, Failure> {
-        let (clock, questions) = (&self.config.clock, questions());
+        let clock = &self.config.clock;
+        let questions = questions();
         let mut nodes = self.nodes();
         if !nodes.is_empty() {
             let first = self.config.random.bits() % nodes.len() as u64;
@@ -331,7 +336,9 @@ impl SlotMap {
                 .iter()
                 .chain(nodes.iter().map(|node| &node.address)),
         );
-        let (connections, addresses, questions) = (&connections, &addresses, &questions);
+        let connections = &connections;
+        let addresses = &addresses;
+        let questions = &questions;
         let ask = |at: usize| async move {
             match connections.get(at) {
                 Some(connection) => {
@@ -362,7 +369,8 @@ impl SlotMap {
         };
         let mut asked: JoinSet<_> = self.seeds().iter().map(ask).collect();
         let mut failure = Failure::unavailable("no cluster node responds");
-        let (mut views, mut limit) = (Vec::<(Address, View)>::new(), Duration::MAX);
+        let mut views = Vec::<(Address, View)>::new();
+        let mut limit = Duration::MAX;
         let began = self.config.clock.now();
         let elapsed = || self.config.clock.now() - began;
         while let Some(Some(answer)) = self.config.clock.within(limit, asked.join_next()).await {

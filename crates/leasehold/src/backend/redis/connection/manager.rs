@@ -113,7 +113,8 @@ impl ConnectionManager {
     }
 
     async fn reconnected(&self, cx: &CallContext) -> Result<Arc<Connection>, Failure> {
-        let (mut seen, calls) = (None, self.activity.clients().calls());
+        let mut seen = None;
+        let calls = self.activity.clients().calls();
         let mut limit = cx.timeout(self.call_timeout);
         if let (Some(send_by), State::Down(..)) = (cx.send_by(), self.shared.state()) {
             limit = limit.min(send_by - self.clock.now());
@@ -193,7 +194,8 @@ impl Reconnector {
         };
         // One node's flush does not end a Redlock lease.
         let may_track = !self.router.is_for_node();
-        let (mut disconnects, mut is_on_trial) = (0, false);
+        let mut disconnects = 0;
+        let mut is_on_trial = false;
         loop {
             let begun = clock.now();
             let track = async {
@@ -328,7 +330,8 @@ impl Reconnector {
                 () = sentinels.moved_from(&connection.address) => return,
                 () = activity.until_idle() => {}
             }
-            let (mut attempts, mut backoff) = (0, Backoff::new(BACKOFF_BASE, BACKOFF_CAP));
+            let mut attempts = 0;
+            let mut backoff = Backoff::new(BACKOFF_BASE, BACKOFF_CAP);
             loop {
                 if attempts == 0 || activity.is_idle() {
                     self.shared.set(State::Connecting);
@@ -384,7 +387,8 @@ impl Reconnector {
                 None => std::future::pending().await,
             }
         };
-        let (clock, activity) = (&self.config.clock, &self.config.activity);
+        let clock = &self.config.clock;
+        let activity = &self.config.activity;
         let expired = async {
             while !self.shared.withdraw_if(|| activity.is_expired()) {
                 activity.until_expired().await;

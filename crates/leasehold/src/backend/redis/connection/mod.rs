@@ -149,7 +149,8 @@ impl Connection {
         before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
         let closed = CancellationToken::new();
-        let (ended, pushes) = (closed.clone(), Arc::clone(router));
+        let ended = closed.clone();
+        let pushes = Arc::clone(router);
         let on_push = move |push: PushInfo| match push.kind {
             PushKind::Disconnection => ended.cancel(),
             PushKind::Message => {

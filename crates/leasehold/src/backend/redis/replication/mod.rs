@@ -174,7 +174,8 @@ impl Redis {
         wanted: u32,
         limit: Duration,
     ) -> impl Future<Output = Result<(), Failure>> + use<> {
-        let (server, keys) = (self.config.at(connection.address.clone()), self.keys(name));
+        let server = self.config.at(connection.address.clone());
+        let keys = self.keys(name);
         async move {
             let run = connection.server.run.as_deref();
             let count = tokio::select! { biased;

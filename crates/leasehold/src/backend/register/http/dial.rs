@@ -92,7 +92,8 @@ impl Request {
     /// Runs `dial` when it is allowed. Once the request has ended, it no longer begins, and has the
     /// connect timeout to finish.
     async fn dial<T>(self, dial: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
-        let (dials, ended) = (&self.dials, &self.ended);
+        let dials = &self.dials;
+        let ended = &self.ended;
         self.is_queued.store(true, Relaxed);
         let admitted = async {
             match self.cx.is_urgent_repeat() {
@@ -154,7 +155,8 @@ mod tests {
     /// How many seconds a dial without an answer lives, if its request ends after two. It is
     /// `None` for one that never begins.
     async fn lifetime(dials: &Dials, cx: &CallContext) -> Option<u64> {
-        let (clock, begun) = (&dials.clock, dials.clock.now());
+        let clock = &dials.clock;
+        let begun = dials.clock.now();
         let (begins, has_begun) = tokio::sync::oneshot::channel();
         let dial = async move {
             begins.send(()).unwrap();
