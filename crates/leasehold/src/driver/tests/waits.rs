@@ -1,5 +1,7 @@
 //! The wait of a call that sets none.
 
+#![allow(clippy::disallowed_methods)] // a stopwatch in virtual time
+
 use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
