@@ -7,7 +7,10 @@
 
 use std::{
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -199,14 +202,25 @@ impl OwnMarker {
     /// some. Both requests can be in flight together, because the job's lock keeps other writers out.
     pub(crate) async fn write(&self) -> Result<(Vec<Marker>, Option<SystemTime>)> {
         let Self { markers, owner, .. } = self;
-        let join = markers.0.join(owner, Some(self.retention));
-        let (joined, others) = tokio::join!(biased; join, markers.read());
-        let Some(grant) = joined.map_err(|it| markers.error(it))? else {
-            return Err(markers.error(Failure::unavailable("the run's marker was not stored")));
+        let has_joined = AtomicBool::new(false);
+        let join = || async {
+            let joined = markers.0.join(owner, Some(self.retention)).await;
+            has_joined.store(true, Ordering::Relaxed);
+            let missing = || Failure::unavailable("the run's marker was not stored");
+            let grant = joined.and_then(|it| it.ok_or_else(missing));
+            grant.map_err(|it| markers.error(it))
         };
+        let read = async { (markers.read().await, has_joined.load(Ordering::Relaxed)) };
+        let (grant, (others, came_later)) = tokio::join!(biased; join(), read);
+        let mut grant = grant?;
         let mut others = others?;
+        let count = others.len();
         others
             .retain(|it| it.token != self.marker.token || it.occurrence != self.marker.occurrence);
+        if came_later && others.len() == count {
+            // A failover may have come between the two, and only a grant reports what it has lost.
+            grant = join().await?;
+        }
         let lost_before = grant.lost_before.and_then(|it| UNIX_EPOCH.checked_add(it));
         Ok((others, lost_before))
     }
