@@ -83,7 +83,7 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     assert_eq!(granted_ttl(&first).unwrap(), 40);
     let store = block_on(ZooKeeper::connect(Config::from_url(&first).unwrap())).unwrap();
     let store = Arc::new(store);
-    let client = block_on(async { Client::new(store.clone()) }).unwrap();
+    let client = block_on(async { Client::new(Arc::clone(&store)) }).unwrap();
     let older = block_on(client.lock("older").with_ttl(MINUTE).acquire()).unwrap();
     let (name, owner) = (older.name().clone(), older.owner().clone());
     let renewal = [Renewal::new(

@@ -191,7 +191,7 @@ impl Batch {
                 _ => Mode::Exclusive,
             };
             let is_longer = (call == Renew || before == Free) && dice.chance(250);
-            let (name, store, id) = (format!("{prefix}-{at}"), store.clone(), id.clone());
+            let (name, store, id) = (format!("{prefix}-{at}"), Arc::clone(&store), id.clone());
             async move {
                 let mut lease = match before {
                     Free | Busy => lease(&id, &name, mode),
@@ -216,7 +216,7 @@ impl Batch {
         }
         // The store must not hear of its losses before the calls.
         proxies.iter().for_each(Proxy::black_hole);
-        let items = Vec::from_iter(items.into_iter().map(|it| it.lose(site.rival.clone())));
+        let items = Vec::from_iter(items.into_iter().map(|it| it.lose(Arc::clone(&site.rival))));
         let items = concurrently(items).await;
         Self {
             site,
@@ -238,7 +238,7 @@ impl Batch {
         self.sent = Instant::now();
         let calls = Vec::from_iter(self.items.iter().cloned().map(|item| {
             let (store, renewals, renewed) = (
-                self.store.clone(),
+                Arc::clone(&self.store),
                 Arc::clone(&renewals),
                 Arc::clone(&renewed),
             );
