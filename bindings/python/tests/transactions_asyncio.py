@@ -51,6 +51,17 @@ class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
                 await asyncio.to_thread(session.execute, DEPOSIT)
             self.assertFalse(self.is_free("a"))
 
+    async def test_the_reload_of_a_later_block_discards_no_change(self):
+        account = await self.session.get_one(Account, 7)
+        for _ in range(2):
+            async with self.locks.lock("a"):
+                await self.session.refresh(account)
+                account.balance += 1
+        async with self.locks.lock("a"):
+            self.assertRaisesRegex(Invalid, "flush", self.session.expire_all)
+        await self.session.commit()
+        self.assertEqual(self.balance(), 2)
+
     async def test_autocommit_keeps_nothing(self):
         automatic = self.async_engine.execution_options(isolation_level="AUTOCOMMIT")
         async with automatic.connect() as db:

@@ -148,6 +148,23 @@ class SqlAlchemy(Bank):
             session.commit()
         self.assertEqual((self.is_free("a"), self.balance()), (True, 1))
 
+    def test_the_reload_of_a_later_block_keeps_the_changes_of_an_earlier_one(self):
+        with Session(self.engine) as session:
+            account = session.get_one(Account, 7)
+            for reload in (session.refresh, session.expire, lambda _: session.expire_all()):
+                for name in "aab":
+                    with self.locks.lock(name):
+                        reload(account)
+                        account.balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 9)
+
+    def test_what_sqlite_runs_outside_a_transaction_keeps_nothing(self):
+        with self.other_database().connect() as db:
+            for sql in ("CREATE TABLE notes (id int)", "VACUUM"):
+                self.locked(db.exec_driver_sql, sql)
+                self.assertTrue(self.is_free("a"))
+
     def test_a_savepoint_ends_nothing(self):
         with Session(self.engine) as session:
             self.locked(deposit, session)
@@ -266,13 +283,14 @@ class SqlAlchemy(Bank):
         add = sa.text("INSERT INTO accounts SELECT max(id) + 10, 1 FROM accounts")
         twin = sa.create_engine(self.address.update_query_dict({"connect_timeout": "60"}))
         self.addCleanup(twin.dispose)
-        for engine, claims in ((self.engine, False), (self.engine, True), (twin, False)):
+        cases = (self.engine, False, add), (self.engine, True, add), (twin, False, add)
+        for engine, claims, write in (*cases, (self.engine, False, DEPOSIT)):
             with Session(self.engine) as first, engine.connect() as second:
                 self.locked(deposit, first)
                 with self.locks.lock("a") as guard:
                     if claims:
                         claim(second, guard)
-                    second.execute(add)
+                    second.execute(write)
                 self.assertRaisesRegex(Invalid, "took the lock again", second.commit)
 
     def other_database(self):

@@ -1,6 +1,8 @@
 """Keeps a lock for the changes that a SQLAlchemy session has not flushed when the block ends."""
 
 import os
+import sys
+from functools import partial
 from typing import Any
 from weakref import WeakSet
 
@@ -9,6 +11,7 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from ._calls import has_running_loop
 from ._connection import test_stores
+from ._errors import Invalid
 from ._holds import Hold, open_holds
 from ._hooks import wrap
 from ._transactions import Transactions, await_releases
@@ -40,6 +43,19 @@ def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
     if (changes := sessions.find(session)) and (root := connection.get_transaction()):
         changes.roots.add(roots.of(root))
     return connection
+
+
+def _reload(can_flush: bool, method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
+    """A block begins by reloading its objects, which would discard an earlier block's changes."""
+    changes = sessions.find(session)
+    # While one of the session's methods runs, the call is a listener's, perhaps in a flush.
+    is_kept = changes and changes.holds and not changes.running
+    if is_kept and open_holds() and any(map(session.is_modified, session.dirty)):
+        extension = sys.modules.get("sqlalchemy.ext.asyncio")
+        if not can_flush and extension and extension.async_session(session):
+            raise Invalid("this would discard the changes of an earlier lock: await flush() first")
+        session.flush()
+    return method(session, *args, **kwargs)
 
 
 def _keep_for_changes(hold: Hold, used: WeakSet[Any]) -> None:
@@ -104,6 +120,9 @@ wrap(
     (SessionTransaction, "commit", _commit),
     (SessionTransaction, "close", _close),
     (Session, "flush", _flush),
+    (Session, "refresh", partial(_reload, True)),
+    # An async session calls these two without awaiting them.
+    *((Session, it, partial(_reload, False)) for it in ("expire", "expire_all")),
     (Session, "connection", _connection),
     *((Session, it, _use) for it in _USES),
     *((Session, it, _use) for it in ("delete_all", "merge_all") if hasattr(Session, it)),  # 2.1

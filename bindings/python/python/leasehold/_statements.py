@@ -37,13 +37,9 @@ def kind_of(sql: str) -> Kind:
     return Kind.WRITE if kind is Kind.READ and _INNER_WRITE.search(sql) else kind
 
 
-def reads_rows(sql: str) -> bool:
-    return bool(_FROM.search(sql))
-
-
-def locks_rows(sql: str) -> bool:
-    """MySQL answers such a read with the current rows, and not from the transaction's snapshot."""
-    return bool(_LOCKING.search(sql))
+def reads_snapshot(sql: str) -> bool:
+    """Whether MySQL answers this read from the transaction's snapshot, which the first creates."""
+    return bool(_FROM.search(sql)) and not _LOCKING.search(sql)
 
 
 def savepoint_name(sql: str) -> str:

@@ -19,7 +19,7 @@ from . import _native
 from ._calls import wait
 from ._errors import Error, Invalid, Lost
 from ._holds import Hold, mutex, ticks
-from ._statements import Kind, kind_of, locks_rows, reads_rows, savepoint_name
+from ._statements import Kind, kind_of, reads_snapshot, savepoint_name
 
 MAX_IDLE = 15 * 60
 """The seconds without a statement, after which a transaction loses the locks that it keeps."""
@@ -69,11 +69,11 @@ class Transaction:
         needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
         kind = kind_of(sql) if needs_kind else None
         if kind in (Kind.READ, Kind.WRITE):
-            self._look_for_hidden_writes(sql, holds)
+            self._look_for_hidden_writes(holds)
         if kind is Kind.WRITE:
             # First, because a block can end while another thread still runs its statement.
             self._note_write(statement, set(holds))
-        elif kind is Kind.READ and statement.is_mysql and reads_rows(sql) and not locks_rows(sql):
+        elif kind is Kind.READ and statement.is_mysql and reads_snapshot(sql):
             self._note_snapshot(holds)
         with self:
             result = execute()
@@ -118,11 +118,11 @@ class Transaction:
             if database.keeps_snapshot(connection):
                 self.refusal = _old_snapshot
 
-    def _look_for_hidden_writes(self, sql: str, holds: list[Hold]) -> None:
+    def _look_for_hidden_writes(self, holds: list[Hold]) -> None:
         """The calls of a thread pool can share a context, and so take each other's locks again."""
         for hold in filter(_has_outlived_a_block, holds):
             if any(it._keeps(hold) and it.is_hidden_from(self) for it in hold.users):
-                self._missed_writes |= {hold} if reads_rows(sql) else set()
+                self._missed_writes |= {hold}
 
     def _note_snapshot(self, holds: list[Hold]) -> None:
         if self.snapshot is None:
@@ -245,7 +245,7 @@ def _old_snapshot() -> Invalid:
 def _missed_writes() -> Invalid:
     return refused(
         "this thread or task took the lock again while another of its transactions kept it, and "
-        "read without seeing that one's writes: commit inside the lock, or use one session for both"
+        "cannot see that one's changes: commit inside the lock, or use one session for both"
     )
 
 
@@ -264,8 +264,8 @@ def _start_reaper() -> None:
 
 
 def _reap() -> None:
-    while True:
-        time.sleep(MAX_IDLE / 60)
+    never = threading.Event()
+    while not never.wait(MAX_IDLE / 60):  # tests replace `time.sleep`
         for lost in _give_up_idle_holds():
             logging.getLogger("leasehold").warning("%s", lost)
 

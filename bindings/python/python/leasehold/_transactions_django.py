@@ -41,7 +41,7 @@ class _Database:
 _DATABASE = _Database()
 
 
-def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
+def _execute(name: str, method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
     connection, holds = cursor.db, open_holds()
     is_mysql = connection.vendor == "mysql"
     may_matter = (holds or is_mysql) and (connection.in_atomic_block or not connection.autocommit)
@@ -49,8 +49,8 @@ def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
     if transaction is None:
         return method(cursor, *args, **kwargs)
     # A procedure or a composed statement may write.
-    sql = args[0] if args and method.__name__ != "callproc" else kwargs.get("sql")
-    parameters = args[1] if len(args) == 2 and method.__name__ == "execute" else None
+    sql = args[0] if args and name != "callproc" else kwargs.get("sql")
+    parameters = args[1] if len(args) == 2 and name == "execute" else None
     text = sql if isinstance(sql, str) else ""
     statement = Statement(_DATABASE, connection, text, parameters, is_mysql)
     return transaction.run(statement, holds, partial(method, cursor, *args, **kwargs))
@@ -103,5 +103,5 @@ wrap(
     (BaseDatabaseWrapper, "rollback", _abandon),
     (BaseDatabaseWrapper, "close", _abandon),
     (Atomic, "__exit__", _leave_atomic),
-    *((CursorWrapper, it, _execute) for it in ("execute", "executemany", "callproc")),
+    *((CursorWrapper, it, partial(_execute, it)) for it in ("execute", "executemany", "callproc")),
 )

@@ -113,9 +113,12 @@ def _execute(
     # A listener may have put a comment before it. The query for a default has no original text.
     sql = getattr(context, "statement", None) or statement
     parameters = args[0] if len(args) == 2 else None
-    return transaction.run(
-        Statement(_DATABASE, connection, sql, parameters, is_mysql), holds, execute
-    )
+    described = Statement(_DATABASE, connection, sql, parameters, is_mysql)
+    result = transaction.run(described, holds, execute)
+    # SQLite's driver begins no transaction for DDL, and the release of a savepoint can commit.
+    if dialect.name == "sqlite" and not connection.connection.driver_connection.in_transaction:
+        _await(root, transaction.end(committed=True))
+    return result
 
 
 def _note_savepoint(connection: Any, transaction: Root) -> None:
