@@ -70,7 +70,8 @@ const CERTIFICATES: &Causes = &[
     (
         "name NotValidForName",
         "the server's certificate is for another host",
-        "connect by a name in the certificate's subjectAltName, or add this one to it",
+        "connect by a name in the certificate's subjectAltName, or issue it again with \
+         -addext subjectAltName=DNS:HOST",
     ),
     (
         "expired Expired yet NotValidYet",
