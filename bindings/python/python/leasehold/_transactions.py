@@ -121,7 +121,8 @@ class Transaction:
     def _look_for_hidden_writes(self, holds: list[Hold]) -> None:
         """The calls of a thread pool can share a context, and so take each other's locks again."""
         for hold in filter(_has_outlived_a_block, holds):
-            if any(it._keeps(hold) and it.is_hidden_from(self) for it in hold.users):
+            others = (it for it in hold.users if it.is_hidden_from(self))
+            if hold.is_open and any(it._keeps(hold) for it in others):
                 self._missed_writes |= {hold}
 
     def _note_snapshot(self, holds: list[Hold]) -> None:
