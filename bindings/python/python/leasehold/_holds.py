@@ -167,6 +167,9 @@ def _forget_parent() -> None:
 
 
 if sys.platform != "win32":
+    # eventlet replaces the mutex, and reports it if a bound method keeps the old one.
     os.register_at_fork(
-        before=mutex.acquire, after_in_parent=mutex.release, after_in_child=_forget_parent
+        before=lambda: mutex.acquire(),
+        after_in_parent=lambda: mutex.release(),
+        after_in_child=_forget_parent,
     )
