@@ -3,14 +3,7 @@
 // Which parts are used depends on the stores that are compiled in.
 #![cfg_attr(not(all(feature = "etcd", feature = "redlock")), allow(unused))]
 
-use std::{
-    any::Any,
-    collections::BTreeMap,
-    fmt,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{any::Any, collections::BTreeMap, fmt, pin::Pin, sync::Arc, time::Duration};
 
 use crate::{
     backend::{
@@ -30,6 +23,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     random::Random,
     runtime::{self, Placement},
+    sync::Mutex,
 };
 
 /// Opens the store that `url` names, so that you can [wrap](backend::forward) it and pass it to
@@ -73,7 +67,7 @@ impl Configs {
         url: &str,
         parse: fn(&str) -> Result<C, Failure>,
     ) -> Result<C> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if let Some(config) = known.get(url).and_then(|it| it.downcast_ref::<C>()) {
             return Ok(config.clone());
         }

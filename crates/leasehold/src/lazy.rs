@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use crate::{
     random::Random,
     request::LockRequest,
     runtime,
+    sync::Mutex,
     task::spawn,
     wait::Wait,
 };
@@ -73,8 +74,8 @@ impl ClientBuilder {
             client: OnceLock::new(),
             attempt: None.into(),
             retry: Arc::default(),
-            last_error: None.into(),
-            next_warning: Instant::ORIGIN.into(),
+            last_error: Mutex::default(),
+            next_warning: Mutex::new(Instant::ORIGIN),
         })))
     }
 }
@@ -160,7 +161,7 @@ impl LazyClient {
 
     /// Why the latest connection attempt failed, if it did.
     pub fn last_error(&self) -> Option<Error> {
-        self.0.last_error.lock().ok()?.clone()
+        self.0.last_error.lock().clone()
     }
 
     async fn attempt(&self) -> Result<&Client> {
@@ -181,8 +182,7 @@ impl LazyClient {
                 .await
                 .unwrap_or_else(|it| Err(self.unavailable(it.to_string())));
             *attempt = None;
-            let last_error = self.0.last_error.lock();
-            *last_error.unwrap_or_else(PoisonError::into_inner) = outcome.as_ref().err().cloned();
+            *self.0.last_error.lock() = outcome.as_ref().err().cloned();
             if outcome.is_ok() || !is_stale {
                 return outcome.map(|client| self.0.client.get_or_init(|| client));
             }
@@ -192,8 +192,7 @@ impl LazyClient {
     /// Explains a wait after a second, and then at ten times the interval.
     fn warn(&self, error: &Error, waited: Duration) {
         const HINT: &str = "check the address, and that the URL and the server agree on TLS";
-        let next = self.0.next_warning.lock();
-        let mut next = next.unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.0.next_warning.lock();
         if waited < SECOND || CLOCK.now() < *next {
             return;
         }

@@ -120,6 +120,7 @@ mod rw_lock;
 mod scan;
 mod semaphore;
 mod shared_guard;
+mod sync;
 mod task;
 mod terms;
 mod variables;

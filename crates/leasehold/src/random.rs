@@ -1,9 +1,8 @@
 //! The one place where randomness enters.
 
-use std::{
-    cell::Cell,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{cell::Cell, sync::Arc};
+
+use crate::sync::Mutex;
 
 /// Random bits: the system's, or a seeded sequence for tests that replay.
 #[derive(Clone, Debug, Default)]
@@ -24,9 +23,9 @@ impl Random {
 
     /// A source whose draws do not move this one's sequence.
     pub(crate) fn branch(&self) -> Self {
-        self.0.as_ref().map_or_else(Self::system, |state| {
-            Self::seeded(!*state.lock().unwrap_or_else(PoisonError::into_inner))
-        })
+        self.0
+            .as_ref()
+            .map_or_else(Self::system, |state| Self::seeded(!*state.lock()))
     }
 
     /// 64 random bits.
@@ -39,7 +38,7 @@ impl Random {
     pub fn bits(&self) -> u64 {
         match &self.0 {
             None => getrandom::u64().expect("the system gives random bits"),
-            Some(state) => split_mix(&mut state.lock().unwrap_or_else(PoisonError::into_inner)),
+            Some(state) => split_mix(&mut state.lock()),
         }
     }
 

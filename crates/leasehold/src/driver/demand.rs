@@ -1,9 +1,6 @@
 //! Tells the store what this client needs from it, so that it can rest and back off.
 
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{FencingToken, Name, Owner, Reclaim, lifecycle::Phase};
 
@@ -20,7 +17,7 @@ impl Shared {
     /// incident get there within a heartbeat and a retry of each other, and share it.
     pub(super) fn insist_on_login(&self) {
         const SHARED_FOR: Duration = Duration::from_secs(10);
-        let mut last = self.insisted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.insisted.lock();
         let now = self.clock.now();
         if last.is_none_or(|it| now - it > SHARED_FOR) {
             *last = Some(now);

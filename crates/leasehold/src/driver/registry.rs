@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -11,6 +11,7 @@ use std::{
 use leasehold_core::Owner;
 
 use super::state::LockState;
+use crate::sync::Mutex;
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
@@ -28,7 +29,7 @@ impl Registry {
 
     /// The registered state of the owner of `new`, which is `new` if there was none.
     pub(super) fn get_or_insert(&self, new: &Arc<LockState>) -> Arc<LockState> {
-        let mut states = self.lock();
+        let mut states = self.states.lock();
         Arc::clone(
             states
                 .entry(new.owner.clone())
@@ -37,12 +38,12 @@ impl Registry {
     }
 
     pub(super) fn get(&self, owner: &Owner) -> Option<Arc<LockState>> {
-        self.lock().get(owner).cloned()
+        self.states.lock().get(owner).cloned()
     }
 
     /// Removes `state`, but not a later state of the same owner.
     pub(super) fn remove(&self, state: &Arc<LockState>) {
-        if let Entry::Occupied(entry) = self.lock().entry(state.owner.clone())
+        if let Entry::Occupied(entry) = self.states.lock().entry(state.owner.clone())
             && Arc::ptr_eq(entry.get(), state)
         {
             entry.remove();
@@ -50,10 +51,6 @@ impl Registry {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<LockState>> {
-        self.lock().values().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, States> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.states.lock().values().cloned().collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     slice,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -36,6 +36,7 @@ use crate::{
     error::Error,
     process,
     random::Random,
+    sync::Mutex,
 };
 
 /// How a client is set up.
@@ -351,7 +352,7 @@ impl Shared {
     }
 
     pub(super) fn unconfirmed(&self) -> MutexGuard<'_, (usize, String)> {
-        (self.unconfirmed.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.unconfirmed.lock()
     }
 
     /// Whether the tasks are gone with their runtime.

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -25,7 +25,7 @@ use super::{
     signals::Signals,
     telemetry::Telemetry,
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, sync::Mutex};
 
 /// The state of one owner, and the means to wake those who wait on it.
 pub(crate) struct LockState {
@@ -128,7 +128,7 @@ impl LockState {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(crate) fn ttl(&self) -> Ttl {

@@ -2,13 +2,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
 };
 
 use super::{
     Result,
     versioned::{self, Found, Versioned},
 };
+use crate::sync::Mutex;
 
 /// Named pieces of content in memory. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +20,7 @@ pub type Claimed = versioned::Claimed<Memory>;
 
 impl Memory {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Found<u64>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Publishes a run's state to the tasks that write its marker and its record.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use leasehold_core::{
     Instant,
@@ -9,7 +9,7 @@ use leasehold_core::{
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::clock::Clock;
+use crate::{clock::Clock, sync::Mutex};
 
 /// Unlike tokio's `watch`, it wakes its tasks in a fixed order, so that simulations replay.
 pub(super) struct RunChannel {
@@ -55,12 +55,12 @@ impl RunChannel {
     }
 
     pub(super) fn get(&self) -> Run {
-        *self.lock()
+        *self.run.lock()
     }
 
     /// As [`Run::apply`].
     pub(super) fn apply(&self, event: Event) -> bool {
-        let completes = self.lock().apply(event);
+        let completes = self.run.lock().apply(event);
         self.changed.notify_waiters();
         completes
     }
@@ -87,9 +87,5 @@ impl RunChannel {
     /// Waits until the marker and the result are stored, or no longer worth waiting for.
     pub(super) async fn flushed(&self) {
         self.flushed.cancelled().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Run> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,6 @@
 //! Takes a job's lock outside its schedule.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use leasehold_core::{Holder, HolderKind, Owner};
 
@@ -17,6 +13,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     expiry::take_if_free,
     guard::Guard,
+    sync::Mutex,
     terms::Terms,
 };
 
@@ -29,7 +26,8 @@ pub(crate) struct ManualRuns(Mutex<HashMap<String, String>>);
 
 impl ManualRuns {
     pub(super) fn add(&self, guard: &Guard) {
-        self.lock()
+        self.0
+            .lock()
             .insert(guard.name().to_string(), guard.owner().to_string());
     }
 
@@ -39,7 +37,7 @@ impl ManualRuns {
         if terms.client.driver().shared.is_forked() {
             return Ok(());
         }
-        let Some(owner) = self.lock().get(terms.name()).cloned() else {
+        let Some(owner) = self.0.lock().get(terms.name()).cloned() else {
             return Ok(());
         };
         if is_held_by(terms, &[&owner]).await? {
@@ -50,12 +48,8 @@ impl ManualRuns {
                     .with_hint(hint),
             );
         }
-        self.lock().retain(|_, it| *it != owner);
+        self.0.lock().retain(|_, it| *it != owner);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

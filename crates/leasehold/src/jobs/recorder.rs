@@ -4,7 +4,7 @@ use std::{
     future::pending,
     pin::pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     driver::{millis, observer::Observer},
     guard::Guard,
+    sync::Mutex,
 };
 
 /// An entry that took longer to store is written again, because readers date a run by its age.
@@ -250,10 +251,7 @@ impl Recorder {
             }
             .label(),
         );
-        *self
-            .heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(heartbeat.clone());
+        *self.heartbeat.lock() = Some(heartbeat.clone());
         let writer = &self.writer;
         let clock = &writer.shared.clock;
         let retention = started.retention();
@@ -320,11 +318,7 @@ impl Recorder {
         let writer = &self.writer;
         self.store(ended).await?;
         self.stored.cancel();
-        let heartbeat = self
-            .heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let heartbeat = self.heartbeat.lock().take();
         if let Some(heartbeat) = &heartbeat {
             writer.retry(|| writer.release(heartbeat, None)).await;
         }

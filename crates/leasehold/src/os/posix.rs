@@ -6,12 +6,11 @@ use std::{
     io,
     os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use rustix::fs::{Mode, OFlags, open};
 
-use crate::random::Random;
+use crate::{random::Random, sync::Mutex};
 
 pub(crate) use std::process::id as process_id;
 
@@ -46,7 +45,7 @@ impl Inode {
             return Ok(());
         }
         let identity = |it: &Metadata| (it.dev(), it.ino());
-        let mut kept = NEVER_CLOSED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = NEVER_CLOSED.lock();
         if let Some(file) = kept.get(&identity(&self.metadata)) {
             return change(file);
         }

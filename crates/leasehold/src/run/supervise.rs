@@ -8,7 +8,7 @@ use std::{
     future::poll_fn,
     iter,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, MutexGuard, Weak},
     task::{Context, Poll, Wake, Waker},
 };
 
@@ -18,6 +18,7 @@ use super::Hold;
 use crate::{
     driver::signals::{self, GuardProbe},
     guard::Guard,
+    sync::Mutex,
 };
 
 tokio::task_local! {
@@ -146,7 +147,7 @@ impl Supervisor {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,16 +1,11 @@
 //! The objects that listings have read, so that a poller does not read an unchanged one again.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, fmt, time::Duration};
 
 use leasehold_core::Instant;
 
 use super::objects::Version;
-use crate::backend::register::Found;
+use crate::{backend::register::Found, sync::Mutex};
 
 /// An object that no listing has shown for so long is forgotten.
 const RETENTION: Duration = Duration::from_secs(3600);
@@ -39,7 +34,7 @@ impl Cache {
         now: Instant,
     ) -> Option<Found<Version>> {
         let e_tag = e_tag?;
-        let mut slots = self.lock();
+        let mut slots = self.0.lock();
         if slots.len() >= MAX_OBJECTS && !slots.contains_key(key) {
             return None;
         }
@@ -60,25 +55,21 @@ impl Cache {
 
     /// Keeps what a read has returned before `now`, if a listing has shown the key.
     pub(super) fn record(&self, key: &str, found: Option<&Found<Version>>, now: Instant) {
-        if let Some(slot) = self.lock().get_mut(key) {
+        if let Some(slot) = self.0.lock().get_mut(key) {
             let found = found.filter(|it| it.text.len() <= MAX_BYTES);
             slot.read = found.map(|it| (it.clone(), now));
         }
     }
 
     pub(super) fn prune(&self, now: Instant) {
-        let mut slots = self.lock();
+        let mut slots = self.0.lock();
         slots.retain(|_, it| now - it.listed_at < RETENTION);
         slots.shrink_to_fit();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Slot>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl fmt::Debug for Cache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Cache").field(&self.lock().len()).finish()
+        f.debug_tuple("Cache").field(&self.0.lock().len()).finish()
     }
 }

@@ -3,11 +3,7 @@
 //! `object_store` starts to refresh credentials five minutes before they expire, and fails every
 //! request until that succeeds.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use leasehold_core::Instant;
@@ -20,6 +16,7 @@ use crate::{
         common::{fetcher::Fetcher, setters::TIMEOUT},
     },
     clock::Clock,
+    sync::Mutex,
 };
 
 /// For how long credentials are used after their source last returned them.
@@ -74,7 +71,7 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
                 source: failure.into(),
             });
         };
-        let retry_at = || self.retry_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let retry_at = || self.retry_at.lock();
         if now < *retry_at() {
             return Ok(recent.value);
         }
@@ -108,7 +105,7 @@ mod tests {
         type Credential = u8;
 
         async fn get_credential(&self) -> Result<Arc<u8>> {
-            let (latency, credential) = *self.0.lock().unwrap();
+            let (latency, credential) = *self.0.lock();
             sleep(Duration::from_secs(latency)).await;
             let (store, source) = ("S3", "down".into());
             credential
@@ -141,7 +138,7 @@ mod tests {
             ((0, None), None),
             ((0, Some(4)), Some(4)),
         ] {
-            *service.0.lock().unwrap() = response;
+            *service.0.lock() = response;
             let got = provider.get_credential().await.ok();
             assert_eq!(got.as_deref(), expected.as_ref(), "{response:?}");
             sleep(Duration::from_secs(120)).await;

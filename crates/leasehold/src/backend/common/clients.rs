@@ -1,10 +1,11 @@
 //! The clients that share one open store.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use leasehold_core::{Name, Owner, Reclaim};
 
-use crate::backend::{ClientHandle, Demand};
+use crate::{
+    backend::{ClientHandle, Demand},
+    sync::Mutex,
+};
 
 /// Answers the questions of a [`ClientHandle`] for all of them together.
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ struct Attached {
 
 impl Clients {
     pub(crate) fn attach(&self, client: ClientHandle) {
-        let mut attached = self.lock();
+        let mut attached = self.0.lock();
         let closed = attached.handles.extract_if(.., |it| it.is_closed());
         let calls: u64 = closed.map(|it| it.calls()).sum();
         attached.earlier_calls += calls;
@@ -43,17 +44,13 @@ impl Clients {
     }
 
     pub(crate) fn calls(&self) -> u64 {
-        let attached = self.lock();
+        let attached = self.0.lock();
         let calls: u64 = attached.handles.iter().map(ClientHandle::calls).sum();
         attached.earlier_calls + calls
     }
 
     /// A copy, because a client takes its own locks to answer.
     fn handles(&self) -> Vec<ClientHandle> {
-        self.lock().handles.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Attached> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().handles.clone()
     }
 }

@@ -7,14 +7,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use leasehold_core::Instant;
 use tokio::sync::Notify;
 
-use crate::{backend::hedge, clock::Clock};
+use crate::{backend::hedge, clock::Clock, sync::Mutex};
 
 /// For how long the lower limit applies after a lost connection, or a failed or overdue dial.
 const CAUTION: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ impl DialLimiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -215,16 +215,16 @@ mod tests {
             let durations = durations.to_vec();
             async move {
                 let permit = limiter.acquire().await;
-                let turn = turns.lock().unwrap().len();
+                let turn = turns.lock().len();
                 let start = (limiter.clock.now() - begun).as_millis();
-                turns.lock().unwrap().push(start);
+                turns.lock().push(start);
                 sleep(Duration::from_millis(durations[turn])).await;
                 permit.succeed();
             }
         };
         let dials = JoinSet::from_iter(durations.iter().map(dial));
         dials.join_all().await;
-        turns.lock().unwrap().clone()
+        turns.lock().clone()
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,13 +1,11 @@
 //! The grace period that begins with each epoch of a SQL database.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold_core::{Instant, register::GracePeriod};
 
 use super::skew::TOLERANCE;
+use crate::sync::Mutex;
 
 /// The greatest base that this process has seen, and its grace period.
 #[derive(Debug, Default)]
@@ -17,7 +15,7 @@ impl LatestEpoch {
     /// Takes in a `base` that the server had set `age` microseconds before a reply that has arrived by
     /// `now`. An epoch without an age has no grace period.
     pub(crate) fn observe(&self, base: u64, age: Option<i64>, now: Instant) {
-        let mut latest = self.lock();
+        let mut latest = self.0.lock();
         if base > latest.0 {
             // A query can see a row that is newer than its own start. A row from the far future
             // shows a step of the clock, which must not delay every new client.
@@ -28,11 +26,7 @@ impl LatestEpoch {
     }
 
     pub(crate) fn grace_period(&self) -> Option<GracePeriod> {
-        self.lock().1.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u64, Option<GracePeriod>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().1.clone()
     }
 }
 

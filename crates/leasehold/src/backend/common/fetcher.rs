@@ -7,7 +7,7 @@
 use std::{
     mem, process,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -20,6 +20,7 @@ use crate::{
     backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
+    sync::Mutex,
     task::{JoinSet, spawn},
 };
 
@@ -85,7 +86,7 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
     }
 
     pub(crate) fn last(&self) -> Option<Fetched<T>> {
-        lock(&self.shared.last).clone()
+        self.shared.last.lock().clone()
     }
 
     /// Whether the latest call has failed or was cancelled.
@@ -95,7 +96,9 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
 
     /// The failure of a first call that has been running for at least `span`.
     pub(crate) fn overdue(&self, span: Duration) -> Option<Failure> {
-        let started = lock(&self.call)
+        let started = self
+            .call
+            .lock()
             .as_ref()
             .filter(|it| it.is_running())?
             .started;
@@ -112,7 +115,7 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
     where
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let mut current = lock(&self.call);
+        let mut current = self.call.lock();
         // A forked child has no such task, and must not wake its parent's runtime.
         mem::forget(current.take_if(|it| it.process != process::id()));
         if let Some(call) = current.as_ref().filter(|it| it.is_running()) {
@@ -163,8 +166,13 @@ impl<T: Clone + Send + 'static> Shared<T> {
         let (clock, started) = (&self.clock, self.clock.now());
         let [shortest, longest] =
             [SHORTEST_CALL, LONGEST_CALL].map(|it| timeout.saturating_mul(it));
-        let limit = lock(&self.latency).map_or(longest, |it| (it * 2).clamp(shortest, longest));
-        let overdue = lock(&self.last)
+        let limit = self
+            .latency
+            .lock()
+            .map_or(longest, |it| (it * 2).clamp(shortest, longest));
+        let overdue = self
+            .last
+            .lock()
             .as_ref()
             .map_or(shortest, |it| shortest.max(it.latency * 2));
         let left = |span| started.after(span) - clock.now();
@@ -187,11 +195,11 @@ impl<T: Clone + Send + 'static> Shared<T> {
         }
         let outcome = outcome.unwrap_or_else(|| Err(self.slow(started)));
         let at = clock.now();
-        let latency = *lock(&self.latency).insert(at - started);
+        let latency = *self.latency.lock().insert(at - started);
         self.has_failed.store(outcome.is_err(), Relaxed);
-        let has_last = lock(&self.last).is_some();
+        let has_last = self.last.lock().is_some();
         match outcome.clone() {
-            Ok(value) => *lock(&self.last) = Some(Fetched { value, at, latency }),
+            Ok(value) => *self.last.lock() = Some(Fetched { value, at, latency }),
             // No caller may be left to report it.
             Err(error) if has_last || is_slow => {
                 tracing::warn!(target: "leasehold", %error, "cannot get new credentials");
@@ -233,10 +241,6 @@ impl<T: Clone + Send + 'static> Shared<T> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::{sync::oneshot, time::sleep};
@@ -276,7 +280,7 @@ mod tests {
             let fetcher = Fetcher::new("the vault".into(), clock.clone());
             let (started, runs) = (clock.now(), Mutex::new(runs.into_iter()));
             let call = fetcher.call(TIMEOUT, move || {
-                let seconds = lock(&runs).next().expect("at most two runs");
+                let seconds = runs.lock().next().expect("at most two runs");
                 async move {
                     let is_even = taking(seconds).await? % 2 == 0;
                     is_even.then_some(()).ok_or(Failure::unavailable("sealed"))

@@ -7,11 +7,11 @@ use std::{
     io,
     io::Read,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use super::warnings;
-use crate::backend::Failure;
+use crate::{backend::Failure, sync::Mutex};
 
 /// About twenty times the size of a system's CA bundle.
 const LIMIT: u64 = 4 << 20;
@@ -28,7 +28,7 @@ struct Content {
 
 impl Retained {
     pub(crate) fn read(&self, path: &Path) -> Result<Vec<u8>, Failure> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let last = known.get(path).filter(|it| !it.bytes.is_empty());
         if let Some(last) = last.filter(|it| it.is_pipe) {
             return Ok(last.bytes.clone());

@@ -1,9 +1,6 @@
 //! The clients of this process that are told of events.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use leasehold_core::{
     ClientId, Name, Owner,
@@ -11,7 +8,10 @@ use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-use crate::backend::{EVENT_BUFFER, Event, Events};
+use crate::{
+    backend::{EVENT_BUFFER, Event, Events},
+    sync::Mutex,
+};
 
 /// In order, so that a simulation is the same at every run.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl Listeners {
     /// Where events for `client` arrive from now on.
     pub(crate) fn attach(&self, client: &ClientId) -> Events {
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
-        let mut listeners = self.lock();
+        let mut listeners = self.0.lock();
         listeners.retain(|_, sender| !sender.is_closed());
         listeners.insert(client.clone(), sender);
         events.into()
@@ -30,7 +30,7 @@ impl Listeners {
     /// Tells those whom `event` is about. A client that does not read loses it: events are hints,
     /// and what they say is found out by asking.
     pub(crate) fn tell(&self, event: Event) {
-        let listeners = self.lock();
+        let listeners = self.0.lock();
         let send = |sender: &mpsc::Sender<Event>, event| {
             if let Err(mpsc::error::TrySendError::Full(event)) = sender.try_send(event) {
                 tracing::debug!(?event, "dropped an event: the client does not read");
@@ -63,12 +63,12 @@ impl Listeners {
 
     /// Whether a client of this process made `owner`.
     pub(crate) fn knows(&self, owner: &Owner) -> bool {
-        self.lock().contains_key(&owner.client())
+        self.0.lock().contains_key(&owner.client())
     }
 
     /// Whether an event for the client of `owner` would arrive.
     pub(crate) fn can_hear(&self, owner: &Owner) -> bool {
-        let listeners = self.lock();
+        let listeners = self.0.lock();
         let sender = listeners.get(&owner.client());
         sender.is_some_and(|it| !it.is_closed() && it.capacity() > 0)
     }
@@ -77,11 +77,7 @@ impl Listeners {
     #[cfg(feature = "file")]
     pub(crate) fn is_drained(&self) -> bool {
         let has_read = |it: &mpsc::Sender<Event>| it.is_closed() || it.capacity() == EVENT_BUFFER;
-        self.lock().values().all(has_read)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClientId, mpsc::Sender<Event>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().values().all(has_read)
     }
 }
 

@@ -1,13 +1,7 @@
 //! The source of a store's password, which is asked for each connection.
 
 use std::{
-    error::Error,
-    fmt,
-    panic::AssertUnwindSafe,
-    path::PathBuf,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    error::Error, fmt, panic::AssertUnwindSafe, path::PathBuf, pin::Pin, sync::Arc, time::Duration,
 };
 
 use tokio::runtime::Handle;
@@ -22,6 +16,7 @@ use crate::{
     backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
+    sync::Mutex,
     task::run_on,
 };
 
@@ -99,7 +94,7 @@ impl Password {
                 let file = Arc::clone(&file);
                 Box::pin(net::off_runtime(move || {
                     let (path, piped) = &*file;
-                    let mut piped = piped.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut piped = piped.lock();
                     let password = piped.clone().map_or_else(|| files::read_secret(path), Ok)?;
                     // A pipe can be read only once.
                     if path.metadata().is_ok_and(|it| !it.is_file()) {

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use leasehold_core::Instant;
 use tokio::sync::OwnedMutexGuard;
 
 use super::{activity::Activity, fetcher::Call, password::Credentials};
-use crate::{backend::Failure, error::ErrorKind};
+use crate::{backend::Failure, error::ErrorKind, sync::Mutex};
 
 /// The pauses in seconds after refusals in a row. Waiters insist on a last attempt after 30 s, which
 /// is then the fifth.
@@ -207,11 +207,11 @@ impl Streak {
 
 impl Refusals {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Streak>> {
-        self.streaks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streaks.lock()
     }
 
     fn fallback(&self) -> MutexGuard<'_, Fallback> {
-        self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fallback.lock()
     }
 
     fn excuse(&self, password: u64, failure: Failure) -> Failure {

@@ -6,7 +6,7 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     backend::{CallContext, Failure, Sent},
+    sync::Mutex,
     task::spawn,
 };
 
@@ -164,9 +165,7 @@ impl<T: Transport> Batcher<T> {
     }
 
     fn collected(&self) -> MutexGuard<'_, Vec<Part>> {
-        self.collected
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.collected.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks that the hosts of a URL are one cluster. Two clusters would each grant every lock.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use crate::{
     backend::{CallContext, Failure, common::warnings},
     clock::Clock,
     random::Random,
+    sync::Mutex,
     task::JoinSet,
 };
 
@@ -128,7 +129,7 @@ impl ClusterIds {
     }
 
     fn ids(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

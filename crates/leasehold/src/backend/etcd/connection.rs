@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -14,7 +14,10 @@ use tonic::{
 };
 
 use super::config::Config;
-use crate::backend::{Failure, common::net};
+use crate::{
+    backend::{Failure, common::net},
+    sync::Mutex,
+};
 
 #[cfg(feature = "etcd-tls")]
 mod tls;
@@ -32,7 +35,7 @@ struct Refusal(Arc<Mutex<Option<Failure>>>);
 
 impl Refusal {
     fn lock(&self) -> MutexGuard<'_, Option<Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

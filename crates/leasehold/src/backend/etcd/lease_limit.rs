@@ -5,15 +5,11 @@
 //! would slow down a burst on a distant store, so it grows as TCP's slow start does: it doubles in
 //! each round trip while acquires wait and the latency is low or does not rise.
 
-use std::{
-    pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{pin::pin, sync::MutexGuard, time::Duration};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::{backend::hedge, clock::Clock};
+use crate::{backend::hedge, clock::Clock, sync::Mutex};
 
 /// The limit at the start of a burst, and the lowest. An acquire requests one or two leases. With
 /// 8, a busy client adapts slowly to a higher latency. With 32, three clients stop a small server.
@@ -79,7 +75,7 @@ impl LeaseLimit {
     }
 
     fn burst(&self) -> MutexGuard<'_, Burst> {
-        self.burst.lock().unwrap_or_else(PoisonError::into_inner)
+        self.burst.lock()
     }
 }
 

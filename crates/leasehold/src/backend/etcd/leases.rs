@@ -12,7 +12,7 @@ use std::{
     iter,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, MutexGuard, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -26,6 +26,7 @@ use crate::{
     backend::{CallContext, Failure, Sent, ordered_queue::Session},
     clock::Clock,
     error::ErrorKind,
+    sync::Mutex,
 };
 
 /// The shortest lease that is asked for. Servers round up further.
@@ -92,7 +93,7 @@ impl Lease {
     }
 
     fn kept(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.kept.lock()
     }
 }
 
@@ -394,7 +395,7 @@ impl Leases {
     }
 
     fn spare(&self) -> MutexGuard<'_, Spare> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spare.lock()
     }
 }
 

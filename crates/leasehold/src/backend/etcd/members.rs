@@ -3,7 +3,7 @@
 use std::{
     ops::ControlFlow,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
@@ -31,6 +31,7 @@ use super::{
 use crate::{
     backend::{CallContext, Failure, common::activity::Activity},
     clock::Clock,
+    sync::Mutex,
     task::spawn,
 };
 
@@ -147,12 +148,12 @@ impl Members {
         let once = |limit| {
             self.authorized(request.clone(), limit, move |request| {
                 tries.fetch_add(1, Relaxed);
-                let keep = |pending| *lock(overtaken) = Some(pending);
+                let keep = |pending| *overtaken.lock() = Some(pending);
                 self.router.unary(cx, path, request, limit, keep)
             })
         };
         let (mut reply, route) = self.retrying(cx, once).await?;
-        let first = lock(overtaken).take().filter(|_| tries.load(Relaxed) == 2);
+        let first = overtaken.lock().take().filter(|_| tries.load(Relaxed) == 2);
         reply.first = first.map(|it| LateReply::within(end - clock.now(), it));
         Ok((reply, route))
     }
@@ -289,8 +290,4 @@ async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>, acti
                 .await;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

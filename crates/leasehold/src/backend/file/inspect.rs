@@ -1,9 +1,6 @@
 //! Looking without touching: read transactions beside the gate.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::entry::Crowd;
 use rusqlite::Connection;
@@ -18,7 +15,7 @@ use super::{
     session::Sessions,
     table,
 };
-use crate::clock::Clock;
+use crate::{clock::Clock, sync::Mutex};
 
 /// How many names one page of a listing looks at.
 const PAGE: usize = 256;
@@ -139,10 +136,7 @@ impl Reader {
     ) -> Result<T, Failure> {
         self.integrity.check()?;
         // A transaction ends when it is dropped, also by a panic, so the connection stays whole.
-        let mut opened = self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.connection.lock();
         let connection = match &mut *opened {
             Some(connection) => connection,
             none => none.insert(schema::open_reader(&self.place.database, self.limit)?),

@@ -7,11 +7,11 @@
 use std::{
     fs::{self, File},
     path::Path,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use super::place::{Identity, Place, identity};
-use crate::os;
+use crate::{os, sync::Mutex};
 
 /// The file's ending, and the start and length of its lock. Source: sqlite.org/walformat.html,
 /// 2.3, and `SHARED_FIRST` and `UNIX_SHM_DMS` in SQLite's code.
@@ -23,7 +23,7 @@ static OPEN: Mutex<Vec<(Identity, Weak<File>)>> = Mutex::new(Vec::new());
 /// The locked files, which must outlive the store's connections. Empty where the system has no such
 /// locks.
 pub(super) fn pin(place: &Place) -> Vec<Arc<File>> {
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.lock();
     open.retain(|(_, file)| file.strong_count() > 0);
     let mut pin = |path: &Path, start, length| {
         let id = identity(fs::metadata(path).ok()?);

@@ -14,7 +14,7 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -22,7 +22,7 @@ use std::{
 use leasehold_core::entry::{Crowd, Waiter};
 
 use super::{super::Failure, failure, gate, rights::Rights};
-use crate::{os::ShortPath, random::Random};
+use crate::{os::ShortPath, random::Random, sync::Mutex};
 
 /// How many files of dead sessions one opening of the store removes.
 const SWEEP: usize = 256;
@@ -77,29 +77,25 @@ impl Session {
 
     /// Writes `text` into the session's file, unless the disk is full.
     pub(super) fn describe(&self, text: &str) {
-        if let Some(file) = &mut *self.file() {
+        if let Some(file) = &mut *self.lock.lock() {
             let _ = file.write_all(text.as_bytes());
         }
     }
 
     /// Closes this process's descriptor. A supervisor's copy keeps the session alive.
     pub(super) fn close(&self) {
-        *self.file() = None;
+        *self.lock.lock() = None;
     }
 
     /// A descriptor that keeps the session alive while any process has it open.
     pub(super) fn share(&self) -> io::Result<OwnedFd> {
         self.shared.store(true, Ordering::SeqCst);
-        let file = self.file();
+        let file = self.lock.lock();
         Ok(file
             .as_ref()
             .ok_or(io::ErrorKind::NotFound)?
             .try_clone()?
             .into())
-    }
-
-    fn file(&self) -> MutexGuard<'_, Option<File>> {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

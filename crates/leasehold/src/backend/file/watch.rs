@@ -6,13 +6,14 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use leasehold_core::Instant;
 
 use super::{super::Owner, inspect::Reader};
+use crate::sync::Mutex;
 
 /// How often to look; less often when a look at very many names takes long.
 pub(super) const PERIOD: Duration = Duration::from_millis(100);
@@ -42,13 +43,13 @@ impl Watch {
 
     /// Looks after a waiter from now on.
     pub(super) fn add(&self, owner: &Owner, key: &str, ticket: u64, until: Instant) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let key = key.into();
         waiting.insert(owner.clone(), Waiting { key, ticket, until });
     }
 
     pub(super) fn remove(&self, owner: &Owner) {
-        self.lock().remove(owner);
+        self.waiting.lock().remove(owner);
     }
 
     /// Those who should ask again: who hold a lock without having been told, and the first of this
@@ -56,7 +57,7 @@ impl Watch {
     pub(super) fn look(&self, now: Instant) -> Vec<Owner> {
         let mut first: HashMap<String, (u64, Owner)> = HashMap::new();
         {
-            let mut waiting = self.lock();
+            let mut waiting = self.waiting.lock();
             waiting.retain(|_, it| now < it.until);
             for (owner, it) in &*waiting {
                 let candidate = (it.ticket, owner.clone());
@@ -73,7 +74,7 @@ impl Watch {
             let Ok(seen) = self.reader.look(&key, &mut sessions) else {
                 continue;
             };
-            let waiting = self.lock();
+            let waiting = self.waiting.lock();
             told.extend(
                 seen.holders
                     .into_iter()
@@ -84,9 +85,5 @@ impl Watch {
             }
         }
         told.into_iter().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Owner, Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

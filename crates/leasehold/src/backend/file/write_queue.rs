@@ -7,13 +7,13 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Mutex, PoisonError, TryLockError},
     thread::{self, Thread},
 };
 
 use tokio::sync::mpsc::{self, error::TryRecvError};
 
 use super::{call::Call, worker::Worker};
+use crate::sync::Mutex;
 
 /// How many calls wait before further ones wait for a place.
 pub(super) const QUEUE: usize = 1024;
@@ -46,11 +46,10 @@ impl WriteQueue {
 
     /// Sees to it that what is in the queue gets done: here and now, or soon by the thread.
     pub(super) fn attend(&self) {
-        let is_done = match self.writer.try_lock() {
-            Ok(mut writer) => writer.serve_at_once(),
-            Err(TryLockError::Poisoned(writer)) => writer.into_inner().serve_at_once(),
-            Err(TryLockError::WouldBlock) => false,
-        };
+        let is_done = self
+            .writer
+            .try_lock()
+            .is_some_and(|mut it| it.serve_at_once());
         if !is_done {
             self.wake();
         }
@@ -74,7 +73,7 @@ impl WriteQueue {
     }
 
     fn serve_all(&self) -> bool {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         writer.serve_all()
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, UNIX_EPOCH},
@@ -26,6 +26,7 @@ use crate::{
     backend::{
         CallContext, Failure, Finding, Priority, Sent, common::warnings, register::http::Dials,
     },
+    sync::Mutex,
     task::spawn,
 };
 
@@ -350,7 +351,7 @@ impl Api {
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<Session>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.lock()
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     io::{self, Read},
     path::PathBuf,
     process::{Child, Command, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::SystemTime,
 };
 
@@ -20,6 +20,7 @@ use crate::{
     },
     clock::Clock,
     error::ErrorKind,
+    sync::Mutex,
 };
 
 #[derive(Clone, PartialEq, Eq)]
@@ -56,7 +57,7 @@ impl Runner {
         server: &Url,
         clock: &Clock,
     ) -> Arc<Fetcher<Credential>> {
-        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.0.lock();
         runs.take_if(|it| (&it.0, &it.1) != (plugin, server));
         let (.., fetcher) = runs.get_or_insert_with(|| {
             let name = format!("the exec plugin {:?}", plugin.program);
@@ -68,7 +69,7 @@ impl Runner {
 
     /// Discards an unusable credential, so that the next login runs the plugin again.
     pub(super) fn reset(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 }
 

@@ -25,7 +25,7 @@
 //! `docs/stores/memory.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -34,7 +34,7 @@ use super::{
     Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies, Request, ScanStep,
     Status,
 };
-use crate::{clock::Clock, runtime::Placement};
+use crate::{clock::Clock, runtime::Placement, sync::Mutex};
 
 mod store;
 
@@ -100,7 +100,7 @@ impl Memory {
 
     // A panic elsewhere leaves the store whole: each operation runs to its end or not at all.
     fn lock(&self) -> MutexGuard<'_, Store> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.lock()
     }
 }
 

@@ -4,10 +4,7 @@
 //! finds another one sets a new *base*, by the rule in the core's `store::tokens`.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     time::Duration,
 };
 
@@ -23,12 +20,15 @@ use super::{
     server::Server,
     statement::{Row, literal},
 };
-use crate::backend::{
-    CallContext, Failure,
-    common::{
-        epoch::LatestEpoch,
-        skew::{RESTORED, TOLERANCE},
+use crate::{
+    backend::{
+        CallContext, Failure,
+        common::{
+            epoch::LatestEpoch,
+            skew::{RESTORED, TOLERANCE},
+        },
     },
+    sync::Mutex,
 };
 
 /// The first columns of a row that [`Stored::read`] reads, and where they come from. There is
@@ -145,7 +145,8 @@ impl Epoch {
 
     /// Whether a read should include [`CREATED`], because the last check may expire before its reply.
     pub(super) fn is_check_due(&self, now: Instant) -> bool {
-        self.checked()
+        self.checked
+            .lock()
             .as_ref()
             .is_none_or(|it| now - it.1 > RECHECK / 2)
     }
@@ -171,7 +172,7 @@ impl Epoch {
             return Ok((stored.floor, Standing::Unrecorded));
         }
         let now = link.config().clock.now();
-        let checked = self.checked().clone();
+        let checked = self.checked.lock().clone();
         let is_recent = |it: &(_, Instant, i64)| now - it.1 < RECHECK && it.2 == server.salt;
         let cached = checked.filter(|it| !recheck && is_recent(it));
         let identity = match identity.or(cached.map(|it| it.0)) {
@@ -255,12 +256,8 @@ impl Epoch {
         let created = rows.first().and_then(|it| it.text(column));
         let created = created.filter(|_| !server.is_cluster);
         let identity = format!("{} table {}", server.identity, created.unwrap_or("-"));
-        *self.checked() = Some((identity.clone(), now, server.salt));
+        *self.checked.lock() = Some((identity.clone(), now, server.salt));
         identity
-    }
-
-    fn checked(&self) -> MutexGuard<'_, Option<(String, Instant, i64)>> {
-        self.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

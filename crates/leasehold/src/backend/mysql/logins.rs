@@ -8,7 +8,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use super::failure::Error;
 use crate::{
     backend::{Failure, hedge, register::catch_panic},
     clock::Clock,
+    sync::Mutex,
     task::spawn,
 };
 
@@ -220,8 +221,7 @@ impl Ticket {
     }
 
     fn tally<T>(&self, change: impl FnOnce(&mut Tally) -> T) -> T {
-        let servers = self.logins.servers.lock();
-        let mut servers = servers.unwrap_or_else(PoisonError::into_inner);
+        let mut servers = self.logins.servers.lock();
         change(servers.entry(self.address).or_default())
     }
 }

@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use crate::{
         CallContext, ClientId, Failure,
         register::{Change, Listener, NEXT_UP, catch_panic, wire},
     },
+    sync::Mutex,
     task::spawn_on,
 };
 
@@ -72,7 +73,7 @@ impl Notifications {
 
     /// From now on reads what is meant for `client`.
     pub(super) fn listen(&self, client: &ClientId, listener: Listener, link: &Arc<Link>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.listeners.insert(client.to_string(), listener);
         if state.reader.is_none() {
             let reader = read_on(
@@ -89,7 +90,7 @@ impl Notifications {
         let mut rows = Vec::new();
         for (client, message) in change.notifications {
             let client = client.to_string();
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if message == NEXT_UP && state.listeners.contains_key(&client) {
                 state.may_return = Some(now);
             } else {
@@ -114,7 +115,7 @@ impl Notifications {
         else {
             return;
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut clients = value.entry.queue.iter().map(|it| it.owner.client());
         if clients.any(|it| state.listeners.contains_key(&it.to_string())) {
             let has_returned = state
@@ -145,14 +146,14 @@ impl State {
 /// The reader keeps the connections open.
 impl Drop for Notifications {
     fn drop(&mut self) {
-        if let Some(reader) = lock(&self.state).reader.take() {
+        if let Some(reader) = self.state.lock().reader.take() {
             reader.abort();
         }
     }
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 /// Reads until the store is closed.
@@ -167,7 +168,7 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
             // The call that has ended the rest needs the connection first.
             continue;
         }
-        let listeners = lock(&state).listeners.clone();
+        let listeners = state.lock().listeners.clone();
         let polled = catch_panic(async {
             let has_heard = read(&link, &state, &listeners, &mut known).await?;
             // Whoever has just heard of its turn needs the connection.
@@ -177,7 +178,7 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
                 Some(last) => !known.is_empty() && now - last > interval,
                 None if has_heard => link.config().random.bits().is_multiple_of(EARLY_CLEANERS),
                 // A short-lived process has time for it only while it waits.
-                None => !known.is_empty() || lock(&state).has_waiters(now),
+                None => !known.is_empty() || state.lock().has_waiters(now),
             };
             if is_due {
                 // One that fails is not repeated with every poll.

@@ -8,7 +8,7 @@ use std::{
     mem,
     ops::ControlFlow::{Break, Continue},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::Duration,
@@ -31,6 +31,7 @@ use crate::{
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
+    sync::Mutex,
     task::spawn,
 };
 
@@ -139,7 +140,7 @@ impl Pool {
         let is_next = cx.is_urgent() || self.queue(cx).available_permits() > 0;
         let session = match self.take_idle(cx, |_| is_next) {
             Some(idle) if self.is_fresh(&idle) => idle.session,
-            Some(idle) if skips_ping && lock(&self.abandoned).is_empty() => {
+            Some(idle) if skips_ping && self.abandoned.lock().is_empty() => {
                 idle_since = Some(idle.used);
                 idle.session
             }
@@ -173,13 +174,13 @@ impl Pool {
 
     /// Closes the connections that are not in use.
     pub(super) fn clear(&self) {
-        lock(&self.idle).clear();
+        self.idle.lock().clear();
     }
 
     /// Keeps one connection while the client is idle, or none after its idle timeout.
     pub(super) async fn rest(&self) {
         {
-            let mut idle = lock(&self.idle);
+            let mut idle = self.idle.lock();
             *idle = Vec::from_iter(idle.pop());
         }
         self.config.activity.rest(async { self.clear() }).await;
@@ -187,13 +188,13 @@ impl Pool {
 
     /// Closes those that have been idle for as long as one that was found dead.
     pub(super) fn clear_until(&self, used: Instant) {
-        lock(&self.idle).retain(|it| it.used > used);
+        self.idle.lock().retain(|it| it.used > used);
         self.gate.dial_limiter.report_loss();
     }
 
     /// Whether another request would open a connection only because all are in use.
     pub(super) fn is_busy(&self) -> bool {
-        lock(&self.idle).is_empty() && self.gate.has_first_requests()
+        self.idle.lock().is_empty() && self.gate.has_first_requests()
     }
 
     /// The most recently used connection that `is_usable`. A repeat gets only one that has just served
@@ -201,7 +202,7 @@ impl Pool {
     fn take_idle(&self, cx: &CallContext, is_usable: impl Fn(&Idle) -> bool) -> Option<Idle> {
         let now = self.config.clock.now();
         let server = self.server.load(Ordering::Relaxed);
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|it| it.session.server.salt == server);
         let newest = idle.last().map(|it| it.used);
         idle.retain(|it| now - it.used < MAX_IDLE || Some(it.used) == newest);
@@ -224,7 +225,7 @@ impl Pool {
     }
 
     fn put(&self, session: Session, by_repeat: bool) {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let used = self.config.clock.now();
         if idle.len() == MOST {
             idle.remove(0);
@@ -441,7 +442,7 @@ impl PooledConnection<'_> {
     /// Id, seconds and state of the abandoned threads that are blocked, if more than `tolerated`
     /// can be. Forgets those that have ended. Any user can see its own threads.
     async fn blocked_threads(&mut self, tolerated: usize) -> Result<Vec<Row>, Error> {
-        let suspects = lock(&self.pool.abandoned).clone();
+        let suspects = self.pool.abandoned.lock().clone();
         if suspects.len() <= tolerated {
             return Ok(Vec::new());
         }
@@ -459,7 +460,10 @@ impl PooledConnection<'_> {
             Err(error) => return Err(error),
         };
         let runs = |thread: &Thread| rows.iter().any(|it| it.get(0).ok() == Some(thread.1));
-        lock(&self.pool.abandoned).retain(|it| !suspects.contains(it) || it.0 == salt && runs(it));
+        self.pool
+            .abandoned
+            .lock()
+            .retain(|it| !suspects.contains(it) || it.0 == salt && runs(it));
         rows.retain(|it| it.get::<u64>(1).is_ok_and(|time| time >= BLOCKED_AFTER));
         Ok(rows)
     }
@@ -467,11 +471,7 @@ impl PooledConnection<'_> {
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        lock(&self.0.abandoned).push(self.1);
+        self.0.abandoned.lock().push(self.1);
         self.0.gate.dial_limiter.report_loss();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,9 @@
 //! A budget for the removals that entries' tasks retry by themselves. The driver's budget for
 //! releases does not see those.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use leasehold_core::Instant;
 
-use crate::backend::hedge;
+use crate::{backend::hedge, sync::Mutex};
 
 /// How many tokens outlast a failure.
 const BURST: usize = 12;
@@ -34,7 +32,7 @@ impl Default for CleanupBudget {
 
 impl CleanupBudget {
     pub(super) fn try_take(&self, now: Instant) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if now >= state.next_probe {
             state.next_probe = now.after(hedge::CLEANUP);
             return true;
@@ -46,15 +44,11 @@ impl CleanupBudget {
 
     /// Takes in the end of any removal.
     pub(super) fn record(&self, is_answered: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.tokens = if is_answered {
             state.tokens.saturating_add(EARNED)
         } else {
             state.tokens.min(BURST)
         };
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

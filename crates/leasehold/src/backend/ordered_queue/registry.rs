@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
 };
 
 use leasehold_core::{FencingToken, Instant, Name, Owner};
@@ -13,7 +13,7 @@ use super::{
     Entry, OrderedQueue, QueueStore,
     task::{Message, Reply, Stage, Task},
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, sync::Mutex};
 
 /// The running tasks.
 #[derive(Debug)]
@@ -49,12 +49,12 @@ impl<S: QueueStore> Default for Registry<S> {
 
 impl<S: QueueStore> Registry<S> {
     pub(super) fn find(&self, name: &Name, owner: &Owner) -> Option<Arc<Handle<S>>> {
-        lock(&self.0).get(&(name.clone(), owner.clone())).cloned()
+        self.0.lock().get(&(name.clone(), owner.clone())).cloned()
     }
 
     /// Unregisters `task` if `is_done`, which no new request can race with.
     pub(super) fn remove_if(&self, task: &Task<S>, is_done: impl FnOnce() -> bool) -> bool {
-        let (mut handles, key) = (lock(&self.0), (task.name.clone(), task.owner.clone()));
+        let (mut handles, key) = (self.0.lock(), (task.name.clone(), task.owner.clone()));
         let is_done = is_done();
         if is_done
             && handles
@@ -69,7 +69,7 @@ impl<S: QueueStore> Registry<S> {
 
 impl<S: QueueStore> Handle<S> {
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared<S::Session>> {
-        lock(&self.shared)
+        self.shared.lock()
     }
 
     /// Completes when the task next gives its entry up, or ends without having owned one.
@@ -118,7 +118,7 @@ impl<S: QueueStore> OrderedQueue<S> {
             });
             handle
         };
-        let mut handles = lock(&self.registry.0);
+        let mut handles = self.registry.0.lock();
         let handle = handles.entry((name.clone(), owner.clone()));
         handle.or_insert_with(start).send(request(reply));
         drop(handles);
@@ -127,8 +127,4 @@ impl<S: QueueStore> OrderedQueue<S> {
         }
         async { answer.await.unwrap_or_else(|_| Err(super::runtime_ended())) }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

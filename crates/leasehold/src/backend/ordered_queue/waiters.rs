@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use leasehold_core::{Holder, Instant, Mode, Name};
 use tokio::sync::watch;
 
 use super::{Blocker, Entry, On, Queue, queue::Behind};
+use crate::sync::Mutex;
 
 /// From this many waiters of all clients on, a queue is long.
 pub(super) const LONG_QUEUE: u32 = 64;
@@ -86,7 +87,7 @@ impl Waiters {
         if mode.is_shared() {
             return (On::Any, None);
         }
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         let group = groups.entry(name.clone()).or_default();
         if group.joining >= MAX_JOINING {
             return (On::Tail, None);
@@ -100,7 +101,7 @@ impl Waiters {
     }
 
     pub(super) fn join(&self, name: &Name, entry: &Entry) -> Membership {
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         let group = groups.entry(name.clone()).or_default();
         let length = group.summary.as_ref().map_or(0, |it| it.length);
         let ahead = group.ahead(entry.mode, entry.created);
@@ -121,7 +122,7 @@ impl Waiters {
     pub(super) fn observe(&self, name: &Name, queue: &Queue, behind: &Behind, now: Instant) {
         let waiting = &queue.entries[queue.holders()..];
         let length = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         let Some(group) = groups.get_mut(name) else {
             return;
         };
@@ -143,7 +144,7 @@ impl Waiters {
     }
 
     pub(super) fn is_long(&self, name: &Name) -> bool {
-        self.groups().get(name).is_some_and(Group::is_long)
+        self.0.lock().get(name).is_some_and(Group::is_long)
     }
 
     /// Whether a waiter can do without a read. Once in a while, one that could is told to read.
@@ -155,7 +156,7 @@ impl Waiters {
         created: Option<i64>,
         now: Instant,
     ) -> bool {
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         let group = groups.get_mut(name).filter(|it| it.is_long());
         let group = group.filter(|it| it.ahead(mode, created.unwrap_or(i64::MAX)).is_some());
         let Some(summary) = group.and_then(|it| it.summary.as_mut()) else {
@@ -169,7 +170,7 @@ impl Waiters {
     }
 
     pub(super) fn has_one_ahead(&self, name: &Name, entry: &Entry) -> bool {
-        let groups = self.groups();
+        let groups = self.0.lock();
         groups
             .get(name)
             .is_some_and(|it| it.ahead(entry.mode, entry.created).is_some())
@@ -178,7 +179,7 @@ impl Waiters {
     /// Waits until a member has read the queue, or none is ahead of `entry`.
     pub(super) async fn first_read(&self, name: &Name, entry: &Entry) {
         let next_change = || {
-            let groups = self.groups();
+            let groups = self.0.lock();
             let group = groups.get(name).filter(|it| it.summary.is_none())?;
             group.ahead(entry.mode, entry.created)?;
             Some(group.changed.subscribe())
@@ -195,7 +196,7 @@ impl Waiters {
         entry: &Entry,
         now: Instant,
     ) -> Option<(Instant, Behind)> {
-        let groups = self.groups();
+        let groups = self.0.lock();
         let group = groups.get(name)?;
         let summary = group.summary.as_ref();
         let ahead = group.ahead(entry.mode, entry.created)?;
@@ -214,7 +215,7 @@ impl Waiters {
 
     /// Applies `change`, and forgets a group that it leaves empty.
     fn leave(&self, name: &Name, change: impl FnOnce(&mut Group)) {
-        let mut groups = self.groups();
+        let mut groups = self.0.lock();
         if let Some(group) = groups.get_mut(name) {
             change(group);
             group.changed.send_replace(());
@@ -222,10 +223,6 @@ impl Waiters {
                 groups.remove(name);
             }
         }
-    }
-
-    fn groups(&self) -> MutexGuard<'_, HashMap<Name, Group>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

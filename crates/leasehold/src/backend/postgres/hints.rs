@@ -6,12 +6,9 @@
 //! <entry>
 //! ```
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
-use crate::backend::register::Found;
+use crate::{backend::register::Found, sync::Mutex};
 
 const PREFIX: &str = "leasehold1 row ";
 
@@ -39,20 +36,16 @@ impl Hints {
         let Some((key, found)) = parse(message) else {
             return;
         };
-        let mut hints = self.lock();
+        let mut hints = self.0.lock();
         hints.retain(|it| it.0 != key);
         hints.truncate(CAPACITY - 1);
         hints.push_front((key.into(), found));
     }
 
     pub(super) fn take(&self, key: &str) -> Option<Found<i64>> {
-        let mut hints = self.lock();
+        let mut hints = self.0.lock();
         let at = hints.iter().position(|it| it.0 == key)?;
         hints.remove(at).map(|it| it.1)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Found<i64>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     collections::HashMap,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
@@ -34,6 +34,7 @@ use super::{
 };
 use crate::{
     backend::{CallContext, Failure},
+    sync::Mutex,
     task::{JoinSet, spawn},
 };
 
@@ -146,7 +147,7 @@ impl Batcher {
     }
 
     fn astray(&self) -> MutexGuard<'_, HashMap<Owner, Answer>> {
-        self.astray.lock().unwrap_or_else(PoisonError::into_inner)
+        self.astray.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    sync::{Arc, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -30,6 +30,7 @@ use crate::{
         },
     },
     error::ErrorKind,
+    sync::Mutex,
 };
 
 mod queue;
@@ -112,7 +113,7 @@ impl Node for RedisNode {
     }
 
     fn events(&self) -> mpsc::Receiver<NodeEvent> {
-        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = self.events.lock();
         events.take().unwrap_or_else(|| mpsc::channel(1).1)
     }
 
@@ -223,7 +224,7 @@ impl RedisSession {
     }
 
     fn mark(&self) -> MutexGuard<'_, Arc<str>> {
-        self.mark.lock().unwrap_or_else(PoisonError::into_inner)
+        self.mark.lock()
     }
 }
 

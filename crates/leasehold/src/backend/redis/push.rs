@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -17,7 +17,10 @@ use super::{
     topology::Topology,
     wire,
 };
-use crate::backend::{Event, common::listeners::Listeners, node::NodeEvent};
+use crate::{
+    backend::{Event, common::listeners::Listeners, node::NodeEvent},
+    sync::Mutex,
+};
 
 /// Knows the clients of this process and what they listen to.
 #[derive(Debug)]
@@ -179,7 +182,7 @@ impl Router {
         else {
             return false;
         };
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = told.lock();
         let is_repeated = told.iter().any(|it| it == message);
         if !is_repeated {
             told.truncate(REMEMBERED - 1);
@@ -189,7 +192,7 @@ impl Router {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, BTreeSet<Owner>>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.channels.lock()
     }
 }
 

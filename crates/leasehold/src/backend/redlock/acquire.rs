@@ -14,7 +14,6 @@ use super::{
     Redlock, ballot,
     loss::{Loss, own_token},
     renew,
-    state::lock,
     waiters::{TURN, is_urgent},
 };
 use crate::backend::{
@@ -49,7 +48,7 @@ impl Redlock {
             self.resume_wait(&mut call).await;
         }
         if call.queueing.place.is_none()
-            && let Some(pause) = lock(&self.streaks).pause(name, call.began, call.give_up)
+            && let Some(pause) = self.streaks.lock().pause(name, call.began, call.give_up)
         {
             return Ok(Attempt::Undecided(pause));
         }
@@ -135,7 +134,7 @@ impl Redlock {
             self.queue
                 .update(name, |group, now| group.saw_holder(owner.as_str(), now));
         }
-        let mut streaks = lock(&self.streaks);
+        let mut streaks = self.streaks.lock();
         match call.queueing.place {
             Some(_) => streaks.end(name),
             None => streaks.granted(name, owner, call.began, call.give_up),

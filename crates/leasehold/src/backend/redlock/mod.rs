@@ -24,11 +24,7 @@
 //!
 //! `docs/stores/redlock.md` in Leasehold's repository has the setup, the options and the limits.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Attempt, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status, quorum::Size,
@@ -36,13 +32,14 @@ use leasehold_core::{
 use tokio_util::sync::DropGuard;
 
 pub use self::config::{Config, Settings};
-use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, state::lock, streaks::Streaks};
+use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, streaks::Streaks};
 use super::{
     Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Event,
     Failure, Finding, HandOff, MultiAttempt, Replies, ScanStep,
     common::activity::track,
     node::{Node, Unmarked},
 };
+use crate::sync::Mutex;
 
 mod acquire;
 mod ballot;
@@ -227,7 +224,9 @@ impl Backend for Redlock {
     ) -> BoxFuture<'a, Result<Released, Failure>> {
         track(&self.nodes.activities, move || async move {
             self.nodes.resume(self.nodes.round_timeout).await;
-            lock(&self.streaks).released(name, owner, self.nodes.settings.clock.now());
+            self.streaks
+                .lock()
+                .released(name, owner, self.nodes.settings.clock.now());
             release::run(cx, &self.nodes, name, owner).await
         })
     }

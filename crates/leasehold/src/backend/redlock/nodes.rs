@@ -4,7 +4,7 @@
 //! waits for an unavailable one.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     config::Settings,
     restore::Leases,
-    state::{Connection, NodeState, PendingRelease, lock},
+    state::{Connection, NodeState, PendingRelease},
     voter::{self, Exclusion, Voter, any_connecting},
 };
 use crate::{
@@ -25,6 +25,7 @@ use crate::{
         node::{HandshakeRequest, Mark, Node, Session, Unmarked},
     },
     error::ErrorKind,
+    sync::Mutex,
     task::spawn_on,
 };
 
@@ -62,7 +63,7 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn state(&self) -> MutexGuard<'_, NodeState> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 
@@ -237,7 +238,7 @@ impl Nodes {
 
     /// Logs another client's differing `config`. Nobody knows which side is wrong, so both go on.
     pub(super) fn compare_config(&self, config: String) {
-        let mut reported = lock(&self.reported_config);
+        let mut reported = self.reported_config.lock();
         if config != self.config && reported.as_ref() != Some(&config) {
             tracing::error!(
                 own = self.config,

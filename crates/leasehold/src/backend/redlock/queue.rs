@@ -4,7 +4,7 @@
 //! of votes for a new owner, so a lost or wrong queue costs time, and never safety.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -14,10 +14,12 @@ use tokio::sync::mpsc;
 use super::{
     nodes::Nodes,
     round::{Round, Timeout},
-    state::lock,
     waiters::{Group, STAGGER, Waiters},
 };
-use crate::backend::{Event, HandOff, common::listeners::Listeners, node::NodeEvent};
+use crate::{
+    backend::{Event, HandOff, common::listeners::Listeners, node::NodeEvent},
+    sync::Mutex,
+};
 
 #[derive(Debug)]
 pub(super) struct WaitQueue {
@@ -36,7 +38,7 @@ impl WaitQueue {
     }
 
     pub(super) fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        lock(&self.waiters)
+        self.waiters.lock()
     }
 
     /// Subscribes on a majority, which has a node in common with that of each release. A waiter

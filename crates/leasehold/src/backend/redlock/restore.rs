@@ -7,15 +7,15 @@
 use std::{
     collections::HashMap,
     mem,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use leasehold_core::{Instant, Owner, Renewal, Ttl, quorum::Nodes as Set};
 use tokio::sync::Notify;
 
-use super::{nodes::Nodes, renew, state::lock, voter::absent};
-use crate::task::JoinSet;
+use super::{nodes::Nodes, renew, voter::absent};
+use crate::{sync::Mutex, task::JoinSet};
 
 /// How often incomplete leases are restored. One that is released sooner costs no request.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -99,36 +99,37 @@ impl Leases {
             origin,
             retry: Retry::default(),
         };
-        (lock(&self.known).entry(renewal.owner.clone())).or_insert_with(lease);
+        (self.known.lock().entry(renewal.owner.clone())).or_insert_with(lease);
         self.added.notify_one();
     }
 
     pub(super) fn remove(&self, owner: &Owner) -> Origin {
-        let lease = lock(&self.known).remove(owner);
+        let lease = self.known.lock().remove(owner);
         lease.map(|it| it.origin).unwrap_or_default()
     }
 
     /// From now on other processes may restore or release the lease.
     pub(super) fn detach(&self, owner: &Owner) -> Origin {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let origin = known.get_mut(owner).map(|it| mem::take(&mut it.origin));
         origin.unwrap_or_default()
     }
 
     pub(super) fn contains(&self, owner: &Owner) -> bool {
-        lock(&self.known).contains_key(owner)
+        self.known.lock().contains_key(owner)
     }
 
     /// The nodes that are known to have the lease of `owner`.
     pub(super) fn nodes_of(&self, owner: &Owner) -> Set {
-        lock(&self.known)
+        self.known
+            .lock()
             .get(owner)
             .map_or(Set::NONE, |it| it.nodes)
     }
 
     /// A majority has confirmed a `renewal` that was `sent` then, but not to the `absent` nodes.
     pub(super) fn prolong(&self, renewal: &Renewal, sent: Instant, absent: Set) {
-        if let Some(lease) = lock(&self.known).get_mut(&renewal.owner) {
+        if let Some(lease) = self.known.lock().get_mut(&renewal.owner) {
             lease.until = lease.until.max(sent.after(renewal.ttl.get()));
             lease.nodes = lease.nodes.without(absent);
         }
@@ -136,7 +137,7 @@ impl Leases {
 
     /// Notes whether the node `at` has the lease of `owner`.
     pub(super) fn note(&self, owner: &Owner, at: usize, has_it: bool) {
-        if let Some(lease) = lock(&self.known).get_mut(owner) {
+        if let Some(lease) = self.known.lock().get_mut(owner) {
             let node = Set::from_iter([at]);
             // If not, it is about to be restored there.
             lease.origin.skipped = lease.origin.skipped.without(node);
@@ -149,7 +150,7 @@ impl Leases {
 
     /// The node `at` has a new connection, and may have lost its data.
     pub(super) fn doubt(&self, at: usize) {
-        for lease in lock(&self.known).values_mut() {
+        for lease in self.known.lock().values_mut() {
             lease.nodes = lease.nodes.without(Set::from_iter([at]));
             lease.retry = Retry::default();
         }
@@ -157,7 +158,7 @@ impl Leases {
 
     /// The restorations of the leases that one of the `voters` may lack; `None` if there is no lease.
     fn incomplete(&self, voters: Set, now: Instant, round: &Arc<()>) -> Option<Vec<Renewal>> {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.retain(|_, lease| lease.until > now);
         let due = known
             .values_mut()

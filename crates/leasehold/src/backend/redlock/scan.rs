@@ -1,19 +1,18 @@
 //! Listing in steps. The nodes are scanned side by side, and each has its own order, so a name is
 //! inspected on all of them when the first has found it.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use leasehold_core::Name;
 
 use super::{
     inspect::{self, Answers},
     nodes::Nodes,
-    state::lock,
 };
-use crate::backend::{CallContext, Cursor, Failure, ScanStep, node::Session};
+use crate::{
+    backend::{CallContext, Cursor, Failure, ScanStep, node::Session},
+    sync::Mutex,
+};
 
 #[derive(Clone)]
 enum Progress {
@@ -78,7 +77,7 @@ async fn advance(
         progress.push(next.map_or(Progress::Done, Progress::At));
     }
     let latest: Arc<[Name]> = {
-        let mut seen = lock(&from.seen);
+        let mut seen = from.seen.lock();
         seen.extend(from.latest.iter().cloned());
         names.into_iter().filter(|it| !seen.contains(it)).collect()
     };

@@ -1,10 +1,6 @@
 //! Everything that the client knows about one node, without I/O.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Name, Owner};
 
@@ -154,10 +150,6 @@ impl NodeState {
         let pending = &mut self.pending_releases;
         while pending.pop_front_if(|it| it.expiry <= now).is_some() {}
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,11 +1,7 @@
 //! What shortens a hand-off: a full TTL for a waiter of this process, the written value for one of
 //! another process, and advance notice or a shorter interval for waiters that poll.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use leasehold_core::{
     ClientId, Grant, Instant, Owner,
@@ -15,7 +11,10 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{interface::Register, store::Shared};
-use crate::backend::{HandOff, Name};
+use crate::{
+    backend::{HandOff, Name},
+    sync::Mutex,
+};
 
 /// Tells a client that one of its waiters is about to get the lock.
 pub(crate) const NEXT_UP: &str = "leasehold1 next";
@@ -44,7 +43,7 @@ pub(super) struct Extended {
 impl Waiters {
     pub(super) fn add(&self, owner: &Owner) -> HandOff {
         let (sender, hand_off) = HandOff::channel();
-        let mut waiters = self.lock();
+        let mut waiters = self.0.lock();
         if waiters.len() == waiters.capacity() {
             waiters.retain(|_, it| !it.is_closed());
             let live = waiters.len();
@@ -56,7 +55,7 @@ impl Waiters {
 
     /// Extends the hand-offs of `draft` to those that still wait here. It was made after `began`.
     pub(super) fn extend<V>(&self, draft: &mut Draft<V>, began: Instant) -> Vec<Extended> {
-        let waits = |owner: &Owner| self.lock().get(owner).is_some_and(|it| !it.is_closed());
+        let waits = |owner: &Owner| self.0.lock().get(owner).is_some_and(|it| !it.is_closed());
         let owners = draft.notices.iter().map(|it| &it.owner);
         let owners = Vec::from_iter(owners.filter(|it| waits(it)).cloned());
         let extend = |owner: Owner| {
@@ -71,12 +70,8 @@ impl Waiters {
 
     /// The store has confirmed the write.
     pub(super) fn confirm(&self, extended: &Extended) {
-        let sender = self.lock().remove(&extended.owner);
+        let sender = self.0.lock().remove(&extended.owner);
         let _ = sender.map(|it| it.send((extended.grant, extended.valid_from)));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Owner, oneshot::Sender<(Grant, Instant)>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     io, mem,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -16,6 +16,7 @@ pub(crate) use self::dial::{Dials, Limited};
 use crate::{
     backend::{common::net, hedge},
     clock::Clock,
+    sync::Mutex,
 };
 
 mod dial;
@@ -121,7 +122,7 @@ impl Pools {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -6,12 +6,15 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use leasehold_core::{Attempt, Holder, Instant, Mode, Name, Owner, Queued, Request};
 
-use crate::backend::{Event, common::listeners::Listeners};
+use crate::{
+    backend::{Event, common::listeners::Listeners},
+    sync::Mutex,
+};
 
 /// How many of a queue ask the store.
 const FRONT: usize = 8;
@@ -49,7 +52,7 @@ impl Overflow {
     /// The answer to an attempt that has to wait here. One that may go on gets its ticket.
     pub(super) fn intercept(&self, request: &mut Request, now: Instant) -> Option<Attempt> {
         let wait = request.wait.as_mut()?;
-        let mut queues = self.lock();
+        let mut queues = self.queues.lock();
         let queue = queues.get_mut(&request.name)?;
         let is_new = wait.seq == 0 && wait.ticket.is_none();
         if !is_new && !queue.tickets.contains_key(&request.owner) {
@@ -84,14 +87,14 @@ impl Overflow {
         match answer {
             // The stored queue is full. A waiter that is shed instead must not hold up later ones.
             Attempt::Busy(busy) if !busy.is_shed => {
-                let mut queues = self.lock();
+                let mut queues = self.queues.lock();
                 let queue = queues.entry(request.name.clone()).or_default();
                 let ticket = queue.park(&request.owner, now, now.after(wait.patience));
                 queue.refused.insert(ticket, request.mode);
                 queue.holder.clone_from(&busy.holder);
             }
             Attempt::Queued(queued) => {
-                if let Some(queue) = self.lock().get_mut(&request.name) {
+                if let Some(queue) = self.queues.lock().get_mut(&request.name) {
                     queue.holder.clone_from(&queued.holder);
                     let ticket = queue.tickets.get(&request.owner);
                     if ticket.and_then(|it| queue.refused.remove(it)).is_some() {
@@ -113,7 +116,7 @@ impl Overflow {
 
     /// `owner` no longer waits, here or in the store: those in front try to take its place.
     pub(super) fn leave(&self, name: &Name, owner: &Owner) {
-        let mut queues = self.lock();
+        let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(name) else {
             return;
         };
@@ -130,10 +133,6 @@ impl Overflow {
             let owner = waiter.owner.clone();
             self.listeners.tell(Event::Again { owner });
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Queue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

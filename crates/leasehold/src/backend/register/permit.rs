@@ -2,9 +2,9 @@
 //!
 //! The round's context refers to it, because a register can pause too, within one of its calls.
 
-use std::sync::{Mutex, PoisonError};
-
 use tokio::sync::OwnedSemaphorePermit;
+
+use crate::sync::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Permit(Mutex<Option<OwnedSemaphorePermit>>);
@@ -16,6 +16,6 @@ impl Permit {
 
     /// Lets another name's first attempts go ahead.
     pub(crate) fn give_back(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 }

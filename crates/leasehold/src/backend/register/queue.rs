@@ -3,7 +3,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
 };
 
 use leasehold_core::{
@@ -14,7 +14,10 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{execute::contended, interface::TOKENS_A_WRITE};
-use crate::backend::{Failure, Name, Owner};
+use crate::{
+    backend::{Failure, Name, Owner},
+    sync::Mutex,
+};
 
 /// How many commands share one write.
 const ROUND: usize = TOKENS_A_WRITE as usize - 1;
@@ -234,7 +237,7 @@ impl<V: Clone + PartialEq> Names<V> {
 
     // Each change is made by one call that cannot panic half-way.
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Slot<NameState<V>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

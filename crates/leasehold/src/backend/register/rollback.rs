@@ -5,17 +5,15 @@
 //! They return to the value as `kept`, which closes the name and cannot be renewed. A waiter's next
 //! heartbeat stores that for all other clients.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use leasehold_core::{
     Instant, Mode, Name, Owner,
     entry::Member,
     register::{Age, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
 };
+
+use crate::sync::Mutex;
 
 /// For how long an observation counts. Later, the value may have been freed and cleaned up.
 const RETENTION: Duration = Duration::from_secs(300);
@@ -62,7 +60,7 @@ impl Position {
 impl History {
     /// What a read that is sent after this call must reach. Concurrent replies arrive in any order.
     pub(super) fn position(&self, name: &Name, now: Instant) -> Option<Position> {
-        let names = self.lock();
+        let names = self.0.lock();
         names
             .get(name)
             .filter(|it| it.counts(now))
@@ -85,7 +83,7 @@ impl History {
                 clocks.now,
             );
         }
-        let mut names = self.lock();
+        let mut names = self.0.lock();
         let Some(seen) = names.get_mut(name) else {
             return;
         };
@@ -99,7 +97,7 @@ impl History {
 
     /// Records a value that was read or written.
     pub(super) fn record(&self, name: &Name, value: &Value, age: Age, now: Instant) {
-        let mut names = self.lock();
+        let mut names = self.0.lock();
         let last = names.get(name).filter(|it| it.counts(now));
         if last.is_some_and(|it| it.position.is_after(value)) {
             return;
@@ -139,17 +137,13 @@ impl History {
 
     /// `owner` has stopped working, and needs no protection.
     pub(super) fn forget(&self, name: &Name, owner: &Owner) {
-        if let Some(seen) = self.lock().get_mut(name) {
+        if let Some(seen) = self.0.lock().get_mut(name) {
             seen.holders.retain(|it| it.owner != *owner);
         }
     }
 
     pub(super) fn prune(&self, now: Instant) {
-        self.lock().retain(|_, it| it.counts(now));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Observation>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|_, it| it.counts(now));
     }
 }
 

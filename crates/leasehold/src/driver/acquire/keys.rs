@@ -7,13 +7,11 @@
 //! Safety does not depend on when a key is reused: requests compare the whole owner or a revision.
 //! Only a key that others identify by its name alone must be [retired](Keys::retire).
 
-use std::{
-    collections::HashMap,
-    mem,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, mem, sync::MutexGuard};
 
 use leasehold_core::{Name, Owner};
+
+use crate::sync::Mutex;
 
 /// How many owners a generation has. The keys of names that two generations did not use are
 /// forgotten.
@@ -76,7 +74,7 @@ impl Keys {
     }
 
     fn lock(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

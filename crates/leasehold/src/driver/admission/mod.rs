@@ -3,11 +3,7 @@
 //! An attempt is sent when no renewal waits in the backlog (`renew/backlog.rs`), and when the [`Limit`]
 //! on attempts in flight has room. A call whose wait ends before that is shed.
 
-use std::{
-    ops::Range,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Name, Released, Ttl};
 use tokio::sync::oneshot;
@@ -24,7 +20,7 @@ use super::{
     release::retry_budget::Answer,
     shared::Shared,
 };
-use crate::{backend::Failure, clock::Clock};
+use crate::{backend::Failure, clock::Clock, sync::Mutex};
 
 mod limit;
 mod log;
@@ -221,7 +217,7 @@ impl Admission {
     }
 
     fn state(&self) -> Locked<'_> {
-        Locked::new(self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        Locked::new(self.state.lock())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -26,6 +26,7 @@ use super::{
 use crate::{
     backend::{CallContext, Failure, Sent, common::duration::rounded, hedge},
     error::Result,
+    sync::Mutex,
 };
 
 pub(super) mod overdue;
@@ -305,7 +306,7 @@ impl<'a> Attempts<'a> {
         let mut copies = hedge::Hedged::new(cx, began, shared.repeat_delay(), |cx| {
             Box::pin(async move {
                 let is_repeat = cx.is_repeat();
-                let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
+                let failure = || failure.lock();
                 if is_repeat && !self.state.lock().copies.is_undecided() {
                     // A repeat that is still unsent must not hide the end of an earlier copy.
                     tokio::select! { biased;

@@ -6,16 +6,19 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
 };
 
 use leasehold_core::{Holder, Name, lifecycle::Phase};
 
 use super::queued::MAX_DELAY;
-use crate::driver::{
-    acquire::spec::LockSpec,
-    shared::Shared,
-    state::{Inner, LockState},
+use crate::{
+    driver::{
+        acquire::spec::LockSpec,
+        shared::Shared,
+        state::{Inner, LockState},
+    },
+    sync::Mutex,
 };
 
 /// How many releases of one name a call expedites. Only a shared lock can have several.
@@ -47,7 +50,7 @@ impl OverdueReleases {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(Name, u64), Arc<LockState>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

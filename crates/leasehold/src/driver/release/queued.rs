@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     slice,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -13,10 +13,13 @@ use std::{
 
 use leasehold_core::{Instant, Mode, Name};
 
-use crate::driver::{
-    acquire::spec::LockSpec,
-    shared::Shared,
-    state::{Inner, LockState},
+use crate::{
+    driver::{
+        acquire::spec::LockSpec,
+        shared::Shared,
+        state::{Inner, LockState},
+    },
+    sync::Mutex,
 };
 
 /// How long after it was queued a release can delay a call. Counting from then also bounds a call
@@ -73,7 +76,7 @@ impl QueuedReleases {
             is_reader: mode == Mode::Read,
             ticket: self.next_ticket.fetch_add(1, Relaxed),
         };
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let retries = match mode {
             Mode::Permit { limit, weight } => {
                 let earlier = first(&entries, &key.name, false, u64::MAX);
@@ -94,27 +97,23 @@ impl QueuedReleases {
     }
 
     pub(in crate::driver) fn remove(&self, key: &Key) {
-        self.lock().remove(key);
+        self.entries.lock().remove(key);
     }
 
     #[cfg(test)]
     pub(in crate::driver) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.entries.lock().is_empty()
     }
 
     /// A release with a ticket below `end` that can be in the way of `spec`.
     fn conflicting(&self, spec: &LockSpec, end: u64) -> Option<(Key, Entry)> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let first = |is_reader| first(&entries, &spec.name, is_reader, end);
         let (key, entry) = match spec.mode {
             Mode::Read => first(false),
             _ => first(false).or_else(|| first(true)),
         }?;
         Some((key.clone(), entry.clone()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     cmp::Reverse,
     collections::BTreeMap,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -17,7 +17,7 @@ use std::{
 use leasehold_core::{Instant, Released};
 use tokio::sync::{Notify, oneshot};
 
-use crate::{clock::Clock, driver::shutdown::exit};
+use crate::{clock::Clock, driver::shutdown::exit, sync::Mutex};
 
 /// The time that refills one token.
 const TOKEN: Duration = Duration::from_secs(1);
@@ -198,7 +198,7 @@ impl RetryBudget {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

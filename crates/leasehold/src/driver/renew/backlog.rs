@@ -4,18 +4,17 @@
 //! Here they only stretch the renewal interval. New acquisitions are paused meanwhile, so a client
 //! stops growing at about half of what it could keep.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Renewal};
 
-use crate::driver::{
-    admission::{Admission, BASE_WINDOW, Load, MAX_WINDOW},
-    progress::InFlightGuard,
-    state::LockState,
+use crate::{
+    driver::{
+        admission::{Admission, BASE_WINDOW, Load, MAX_WINDOW},
+        progress::InFlightGuard,
+        state::LockState,
+    },
+    sync::Mutex,
 };
 
 /// A renewal to be sent.
@@ -65,7 +64,7 @@ impl Backlog {
     /// What is to be sent now, the most urgent first. Pauses `admission` while anything is left.
     pub(super) fn take(&mut self, now: Instant, admission: &Admission) -> Vec<Due> {
         let room = {
-            let window = lock(&self.window);
+            let window = self.window.lock();
             window.size.saturating_sub(window.in_flight)
         };
         let mut taken = Vec::new();
@@ -80,7 +79,7 @@ impl Backlog {
 
     /// Counts so many renewals as in flight until the result is dropped.
     pub(super) fn send(&self, count: usize) -> InFlight {
-        lock(&self.window).in_flight += count;
+        self.window.lock().in_flight += count;
         let window = Arc::clone(&self.window);
         InFlight { window, count }
     }
@@ -95,7 +94,7 @@ pub(super) struct InFlight {
 impl InFlight {
     /// Adapts the window to how long the batch took, whether it was answered or not.
     pub(super) fn finish(self, latency: Load) {
-        let mut window = lock(&self.window);
+        let mut window = self.window.lock();
         let Window { size, in_flight } = *window;
         let size = match latency {
             Load::Low if in_flight >= size => size + self.count,
@@ -108,10 +107,6 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        lock(&self.window).in_flight -= self.count;
+        self.window.lock().in_flight -= self.count;
     }
-}
-
-fn lock(window: &Mutex<Window>) -> MutexGuard<'_, Window> {
-    window.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,7 +11,7 @@ use std::{
     pin::pin,
     slice,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::Poll,
@@ -29,6 +29,7 @@ use super::backlog::{Due, InFlight};
 use crate::{
     backend::{BoxFuture, CallContext, Failure, Priority, Replies, hedge, replies::Part},
     driver::{admission::Load, progress::InFlightGuard, shared::Shared, state::LockState},
+    sync::Mutex,
     task::JoinSet,
 };
 
@@ -122,12 +123,12 @@ impl<'a> Round<'a> {
                     .admission
                     .renewal_failed(begun..clock.now(), ttl, false),
             );
-            let open = lock(&self.open).clone();
+            let open = self.open.lock().clone();
             for (at, failure) in open {
                 self.finish(at, begun, &Err(failure.unwrap_or_else(|| last.clone())));
             }
         }
-        mem::take(&mut lock(&self.refused))
+        mem::take(&mut self.refused.lock())
     }
 
     /// One request for the open leases. It fails if it leaves one without an answer.
@@ -149,7 +150,7 @@ impl<'a> Round<'a> {
                 }
             }
         }
-        let first = lock(&self.open).values().next().cloned();
+        let first = self.open.lock().values().next().cloned();
         first.map_or(Ok(()), |it| {
             Err(it.unwrap_or_else(|| shared.no_answer("the renewal")))
         })
@@ -163,7 +164,7 @@ impl<'a> Round<'a> {
         replies: &'b mut Replies<'_>,
     ) -> BoxFuture<'b, Option<Part>> {
         Box::pin(poll_fn(move |context| {
-            let is_open = |index: &usize| lock(&self.open).contains_key(&positions[*index]);
+            let is_open = |index: &usize| self.open.lock().contains_key(&positions[*index]);
             replies.late.retain(|it| it.0.iter().any(is_open));
             pin!(replies.next_late()).poll(context)
         }))
@@ -178,7 +179,7 @@ impl<'a> Round<'a> {
             if self.shared.apply(held, Event::Check).is_err()
                 || held.lock().lifecycle.terms().mode != renewal.mode
             {
-                lock(&self.open).remove(&at);
+                self.open.lock().remove(&at);
                 return None;
             }
             let Some(ttl) = held.lock().lifecycle.lease().renewal_ttl(now) else {
@@ -228,7 +229,8 @@ impl<'a> Round<'a> {
         match answer {
             Ok(_) => self.finish(at, sent, answer),
             Err(failure) => {
-                lock(&self.open)
+                self.open
+                    .lock()
                     .entry(at)
                     .and_modify(|it| *it = Some(failure.clone()));
             }
@@ -237,11 +239,11 @@ impl<'a> Round<'a> {
 
     /// Reports how the renewal of a lease has ended, unless it has ended before.
     fn finish(&self, at: usize, sent: Instant, answer: &Result<Renewed, Failure>) {
-        if lock(&self.open).remove(&at).is_none() {
+        if self.open.lock().remove(&at).is_none() {
             return;
         }
         if answer.as_ref().is_err_and(|it| !it.is_transient()) {
-            lock(&self.refused).push(self.batch[at].clone());
+            self.refused.lock().push(self.batch[at].clone());
         }
         let Due { held, renewal, .. } = &self.batch[at];
         let event = Event::Renewed {
@@ -268,7 +270,7 @@ impl<'a> Round<'a> {
     }
 
     fn leave_window(&self, sent: Instant, latency: Load) {
-        let in_flight = lock(&self.in_flight).take();
+        let in_flight = self.in_flight.lock().take();
         if let Some(in_flight) = in_flight {
             in_flight.finish(latency);
             self.shared.schedule.sooner.notify_one();
@@ -311,7 +313,7 @@ impl<'a> Round<'a> {
     }
 
     fn positions(&self) -> Vec<usize> {
-        lock(&self.open).keys().copied().collect()
+        self.open.lock().keys().copied().collect()
     }
 }
 
@@ -381,8 +383,4 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
         _ = decided.until_polled(caught(shared.backend.annotate(CallContext::NORMAL, &renewal, Some(&note)))) => {}
         () = shared.clock.sleep_until(until) => {}
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

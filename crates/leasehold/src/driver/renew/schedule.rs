@@ -3,14 +3,14 @@
 use std::{
     collections::BTreeMap,
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use leasehold_core::{Instant, lease::Renew};
 use tokio::sync::Notify;
 
-use crate::driver::state::LockState;
+use crate::{driver::state::LockState, sync::Mutex};
 
 /// The longest the watchdog sleeps while leases are held: after a suspend its timer is late by as
 /// long as the machine slept, at most this much.
@@ -93,7 +93,7 @@ impl Schedule {
     }
 
     fn lock(&self) -> MutexGuard<'_, Plan> {
-        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plan.lock()
     }
 }
 

@@ -3,15 +3,12 @@
 //! It only explains a wait, and decides nothing. All clients share it, because the waiter is often
 //! the next test, which has a client of its own.
 
-use std::{
-    collections::BTreeMap,
-    mem,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, mem, sync::MutexGuard};
 
 use leasehold_core::{Holder, Owner};
 
 use super::exit;
+use crate::sync::Mutex;
 
 /// Each with whether a call has warned of it.
 static OWNERS: Mutex<BTreeMap<Owner, bool>> = Mutex::new(BTreeMap::new());
@@ -50,5 +47,5 @@ pub(in crate::driver) fn is_first_refusal(holder: &Holder) -> bool {
 
 /// `None` in a forked child, because a thread of the parent may have held the mutex.
 fn owners() -> Option<MutexGuard<'static, BTreeMap<Owner, bool>>> {
-    exit::has_hook().then(|| OWNERS.lock().unwrap_or_else(PoisonError::into_inner))
+    exit::has_hook().then(|| OWNERS.lock())
 }

@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use leasehold_core::{Instant, Name};
+
+use crate::sync::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -22,7 +23,7 @@ struct Recent {
 impl Throttle {
     /// Whether to log the warning about `name` now.
     pub(in crate::driver) fn admit(&self, name: &Name, now: Instant) -> bool {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         let Recent { names, expiries } = &mut *recent;
         let expired = expiries.iter().take_while(|it| it.0 <= now).count();
         for (_, name) in expiries.drain(..expired) {

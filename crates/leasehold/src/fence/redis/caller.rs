@@ -1,8 +1,8 @@
 //! Numbers the script's calls, so that it recognises one that the client has resent.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
-use crate::{process, random::Random};
+use crate::{process, random::Random, sync::Mutex};
 
 /// Redis keeps the last reply of each caller, so they are reused.
 static IDLE: Mutex<Vec<Caller>> = Mutex::new(Vec::new());
@@ -44,5 +44,5 @@ impl Drop for Call {
 }
 
 fn idle() -> MutexGuard<'static, Vec<Caller>> {
-    IDLE.lock().unwrap_or_else(PoisonError::into_inner)
+    IDLE.lock()
 }

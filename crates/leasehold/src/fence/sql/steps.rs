@@ -4,11 +4,11 @@ use std::{
     fmt,
     future::poll_fn,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     task::{Context, Poll, Waker},
 };
 
-use crate::fence::Error;
+use crate::{fence::Error, sync::Mutex};
 
 /// The statements of one operation, each of which depends on the outcomes before it.
 pub struct Steps {
@@ -160,7 +160,7 @@ impl Session {
     }
 
     fn exchange(&self) -> MutexGuard<'_, Exchange> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

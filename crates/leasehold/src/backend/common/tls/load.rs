@@ -3,7 +3,7 @@
 use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use crate::{
         common::{files, net},
     },
     clock::Clock,
+    sync::Mutex,
 };
 
 /// The validated content of the files, for a client library that sets up TLS by itself.
@@ -129,15 +130,18 @@ impl Slot {
     fn load(&self, paths: Paths) -> Result<Loaded, Failure> {
         // Fixed, because it fails nothing: it only selects the last valid files.
         const STALLED: Duration = Duration::from_millis(500);
-        let last = || lock(&self.last).clone().filter(|last| last.paths == paths);
+        let last = || self.last.lock().clone().filter(|last| last.paths == paths);
         let now = Clock::system().now();
         // A hung network file system blocks one attempt, not all that follow.
-        let is_stalled = lock(&self.reading_since).is_some_and(|since| now - since > STALLED);
+        let is_stalled = self
+            .reading_since
+            .lock()
+            .is_some_and(|since| now - since > STALLED);
         if let Some(last) = last().filter(|_| is_stalled) {
             return Ok(last);
         }
-        let _reading = lock(&self.reading);
-        *lock(&self.reading_since) = Some(now);
+        let _reading = self.reading.lock();
+        *self.reading_since.lock() = Some(now);
         // A pipe can be read only once.
         let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|it| !it.is_file());
         let loaded = match last() {
@@ -148,13 +152,9 @@ impl Slot {
                 Ok(last)
             }),
         };
-        *lock(&self.reading_since) = None;
-        loaded.inspect(|loaded| *lock(&self.last) = Some(loaded.clone()))
+        *self.reading_since.lock() = None;
+        loaded.inspect(|loaded| *self.last.lock() = Some(loaded.clone()))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The settings for PEM text from a kubeconfig, whose field names the errors use. It may block.

@@ -4,20 +4,13 @@
 //! hashing when the request is cancelled. So the login runs in a task, where no caller's timeout
 //! restarts it.
 
-use std::{
-    mem,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{mem, sync::Arc, time::Duration};
 
 use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::watch};
 use tonic::Request;
 
-use super::{
-    lock,
-    router::{AuthToken, Router},
-};
+use super::router::{AuthToken, Router};
 use crate::{
     backend::{
         BoxFuture, CallContext, Failure,
@@ -32,6 +25,7 @@ use crate::{
     },
     clock::Clock,
     error::ErrorKind,
+    sync::Mutex,
     task::spawn_on,
 };
 
@@ -66,7 +60,7 @@ impl Logins {
     }
 
     pub(super) fn take_password_from(&self, other: &Self) {
-        lock(&self.password).clone_from(&lock(&other.password));
+        self.password.lock().clone_from(&other.password.lock());
     }
 
     pub(super) async fn fetch_password(&self) -> Result<String, Failure> {
@@ -75,12 +69,15 @@ impl Logins {
 
     /// The token that requests carry now, if any.
     pub(in crate::backend::etcd) fn current(&self) -> Option<AuthToken> {
-        lock(&self.router.auth_token).clone()
+        self.router.auth_token.lock().clone()
     }
 
     /// Makes the next request log in, unless a newer token has replaced the `refused` one.
     pub(in crate::backend::etcd) fn discard(&self, refused: Option<&AuthToken>) {
-        lock(&self.router.auth_token).take_if(|it| Some(&*it) == refused);
+        self.router
+            .auth_token
+            .lock()
+            .take_if(|it| Some(&*it) == refused);
     }
 
     /// The token for a request, or `None` without a user. If there is no token, it joins the running
@@ -90,7 +87,7 @@ impl Logins {
             return Ok(None);
         };
         let mut login = {
-            let mut last = lock(&self.last);
+            let mut last = self.last.lock();
             // First, because a login stores its token before it ends.
             let running = last.clone().filter(is_pending);
             if let Some(auth_token) = self.current() {
@@ -113,8 +110,12 @@ impl Logins {
     fn takes_refresh(&self) -> bool {
         let now = Clock::system().now();
         let timeout = self.router.config.call_timeout;
-        let is_silent = lock(&self.router.silent_since).is_some_and(|it| now - it >= timeout);
-        let mut next = lock(&self.next_refresh);
+        let is_silent = self
+            .router
+            .silent_since
+            .lock()
+            .is_some_and(|it| now - it >= timeout);
+        let mut next = self.next_refresh.lock();
         let is_due = is_silent && now >= *next;
         if is_due {
             *next = now.after(REFRESH_INTERVAL);
@@ -135,7 +136,7 @@ impl Logins {
                 () = sender.closed() => {}
                 auth_token = login.run() => {
                     if let Ok(auth_token) = &auth_token {
-                        *lock(&login.router.auth_token) = Some(auth_token.clone());
+                        *login.router.auth_token.lock() = Some(auth_token.clone());
                     }
                     sender.send_replace(Some(auth_token));
                 }
@@ -158,7 +159,7 @@ impl Login {
     /// Tokens expire while the connection lives. So that a slow source costs no lock then, a holder
     /// asks it only once the last password is refused. Others ask it first.
     async fn run(&self) -> Result<AuthToken, Failure> {
-        let last = lock(&self.last_password).clone();
+        let last = self.last_password.lock().clone();
         let mut refused = None;
         if let Some(last) = last.filter(|_| self.router.config.activity.is_holding()) {
             match self.attempt(&last).await {
@@ -258,7 +259,7 @@ async fn fetch_password(router: &Router, last: &Mutex<Option<String>>) -> Result
     let config = &router.config;
     let source = config.password.as_ref();
     let password = password::current(source, config.connect_timeout, &config.activity).await?;
-    lock(last).clone_from(&password);
+    last.lock().clone_from(&password);
     Ok(password.unwrap_or_default())
 }
 

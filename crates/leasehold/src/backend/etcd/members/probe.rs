@@ -10,10 +10,7 @@ use tokio::time::sleep;
 use tonic::{Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
-use super::{
-    lock,
-    router::{InUse, Router, with_headers},
-};
+use super::router::{InUse, Router, with_headers};
 use crate::{
     backend::{
         CallContext,
@@ -90,7 +87,7 @@ impl Router {
     pub(super) async fn end_hold_down_if_overdue(&self, cx: &CallContext) -> ! {
         if let Some(ttl) = cx.shortest_ttl() {
             sleep(ttl / 4).await;
-            lock(&self.left_busy_at).clear();
+            self.left_busy_at.lock().clear();
         }
         pending().await
     }
@@ -104,14 +101,16 @@ impl Router {
     }
 
     fn is_held_down(&self) -> bool {
-        let mut left = lock(&self.left_busy_at);
+        let mut left = self.left_busy_at.lock();
         left.retain(|at| Clock::system().now() - *at < HOLD_DOWN);
         left.len() >= self.endpoints.len()
     }
 
     fn delivers_replies(&self, cx: &CallContext, used: &InUse, interval: Duration) -> bool {
         let span = interval.max(self.normal_silence(cx));
-        lock(&used.last_reply).is_some_and(|at| Clock::system().now() - at < span)
+        used.last_reply
+            .lock()
+            .is_some_and(|at| Clock::system().now() - at < span)
     }
 
     /// Switches to a new connection that overtakes `used`.
@@ -148,7 +147,7 @@ impl Router {
             other = other => {
                 self.switch(used.route.moves, |_| other);
                 if self.delivers_replies(cx, used, interval) {
-                    lock(&self.left_busy_at).push(clock.now());
+                    self.left_busy_at.lock().push(clock.now());
                 }
                 Health::Dead
             }
@@ -157,7 +156,7 @@ impl Router {
 
     /// Succeeds if a member with a leader responds, even with a denial.
     async fn read(&self, connection: &Connection) -> Result<(), Status> {
-        let auth_token = lock(&self.auth_token).clone();
+        let auth_token = self.auth_token.lock().clone();
         let request = with_headers(empty_read(&self.config.prefix), auth_token);
         let mut grpc = Grpc::new(connection.channel.clone());
         let ready = grpc.ready().await;
@@ -189,7 +188,7 @@ mod tests {
             (renewal, ttl / 3, false),
         ];
         for (cx, pending_for, is_kept) in cases {
-            lock(&router.left_busy_at).push(Clock::system().now());
+            router.left_busy_at.lock().push(Clock::system().now());
             let call = router.end_hold_down_if_overdue(cx);
             Clock::virtual_time().within(pending_for, call).await;
             assert_eq!(router.is_held_down(), is_kept);
@@ -201,7 +200,7 @@ mod tests {
         let config = Config::from_url("etcd://a.invalid,b.invalid,c.invalid").unwrap();
         let router = Router::new(&config, 0).unwrap();
         for is_held_down in [false, false, true] {
-            lock(&router.left_busy_at).push(Clock::system().now());
+            router.left_busy_at.lock().push(Clock::system().now());
             assert_eq!(router.is_held_down(), is_held_down);
         }
     }

@@ -1,9 +1,6 @@
 //! Sends one try of a call to the member in use, and replaces a member that fails.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use http::uri::PathAndQuery;
 use leasehold_core::Instant;
@@ -17,7 +14,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use super::{lock, probe};
+use super::probe;
 use crate::{
     backend::{
         BoxFuture, CallContext, Failure,
@@ -32,6 +29,7 @@ use crate::{
         hedge::Latency,
     },
     clock::Clock,
+    sync::Mutex,
 };
 
 /// A crowd of waiters on one name is read at once.
@@ -106,7 +104,7 @@ impl Router {
     }
 
     pub(super) fn route(&self) -> Route {
-        lock(&self.in_use).route
+        self.in_use.lock().route
     }
 
     pub(super) async fn unary<Q, A>(
@@ -138,7 +136,7 @@ impl Router {
         call: impl FnOnce(Grpc<Channel>, PathAndQuery) -> F + Send + 'a,
         on_overtaken: impl FnOnce(BoxFuture<'a, Result<A, Status>>) + Send,
     ) -> Outcome<A> {
-        let used = lock(&self.in_use).clone();
+        let used = self.in_use.lock().clone();
         let route = used.route;
         let connection = &used.connection;
         let grpc = Grpc::new(connection.channel.clone());
@@ -152,19 +150,19 @@ impl Router {
         // A member can answer the other RPCs although it cannot serve locks.
         let needs_quorum = matches!(path, rpc::TXN | rpc::RANGE | rpc::GRANT | rpc::REVOKE);
         if needs_quorum {
-            lock(&self.silent_since).get_or_insert_with(|| clock.now());
+            self.silent_since.lock().get_or_insert_with(|| clock.now());
         }
         let response = tokio::select! { biased;
             response = self.latency.measure(&clock, &mut call) => Some(response),
             () = self.request_lost(cx, &used, limit) => None,
         };
         if needs_quorum && response.is_some() {
-            *lock(&self.silent_since) = None;
+            *self.silent_since.lock() = None;
         }
         match response {
             Some(Ok(value)) => {
                 if needs_quorum {
-                    *lock(&used.last_reply) = Some(clock.now());
+                    *used.last_reply.lock() = Some(clock.now());
                 }
                 Ok(Ok((value, route)))
             }
@@ -193,7 +191,7 @@ impl Router {
 
     /// The same with the member and connection that `next` chooses, given the current member.
     pub(super) fn switch(&self, moves: u64, next: impl FnOnce(usize) -> (usize, Connection)) {
-        let mut in_use = lock(&self.in_use);
+        let mut in_use = self.in_use.lock();
         if in_use.route.moves == moves {
             let ((at, connection), moves) = (next(in_use.route.at), moves + 1);
             *in_use = InUse::new(Route { at, moves }, connection);
@@ -203,7 +201,7 @@ impl Router {
 
     /// Closes the connection once its requests have ended. The next one reconnects.
     pub(super) fn disconnect(&self) {
-        let moves = lock(&self.in_use).route.moves;
+        let moves = self.in_use.lock().route.moves;
         self.switch(moves, |at| {
             (at, Connection::new(&self.endpoints[at], &self.config))
         });

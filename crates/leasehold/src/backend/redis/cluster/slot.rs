@@ -1,9 +1,8 @@
 //! Which hash slot a key is in, and a short text for every slot.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicU32, Ordering},
-};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::sync::Mutex;
 
 /// How many slots a Redis Cluster has.
 pub(in crate::backend::redis) const SLOTS: u16 = 16_384;
@@ -33,7 +32,7 @@ pub(in crate::backend::redis) fn tag(slot: u16) -> u32 {
     if let Some(tag) = known() {
         return tag;
     }
-    let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut next = NEXT.lock();
     loop {
         if let Some(tag) = known() {
             return tag;

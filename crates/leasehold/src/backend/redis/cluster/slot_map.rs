@@ -6,7 +6,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -30,6 +30,7 @@ use crate::{
             topology::{Address, Shard, Topology},
         },
     },
+    sync::Mutex,
     task::JoinSet,
 };
 
@@ -198,12 +199,12 @@ impl SlotMap {
 
     /// The primaries, with or without slots.
     pub(super) fn nodes(&self) -> Vec<Arc<Node>> {
-        self.lock().nodes.clone()
+        self.map.lock().nodes.clone()
     }
 
     /// The primary that has `slot`, and its number.
     pub(super) fn owner(&self, slot: u16) -> Result<(usize, Arc<Node>), Failure> {
-        let map = self.lock();
+        let map = self.map.lock();
         let number = map.owners.get(usize::from(slot)).copied();
         let number = usize::from(number.unwrap_or(NOBODY));
         let node = map.nodes.get(number).map(Arc::clone);
@@ -217,7 +218,7 @@ impl SlotMap {
 
     /// The address of a primary with its slots, for messages.
     pub(super) fn describe(&self, node: &Node) -> String {
-        let map = self.lock();
+        let map = self.map.lock();
         let mut ranges = Vec::new();
         let mut first = 0;
         for run in map.owners.chunk_by(u16::eq) {
@@ -235,14 +236,14 @@ impl SlotMap {
 
     /// How many slots no primary has.
     pub(super) fn of_nobody(&self) -> usize {
-        let map = self.lock();
+        let map = self.map.lock();
         map.owners.iter().filter(|it| **it == NOBODY).count()
     }
 
     /// A member says that `slot` is at `there` now.
     pub(super) fn moved(&self, slot: u16, there: &str) {
         let address = self.read(slot, there);
-        let mut map = self.lock();
+        let mut map = self.map.lock();
         // Until the next poll, it is taken for the successor of the slot's last owner.
         let former = map
             .owner(slot)
@@ -259,7 +260,7 @@ impl SlotMap {
     /// The primary at `there`, which gets `slot`.
     pub(super) fn at(&self, slot: u16, there: &str) -> Arc<Node> {
         let address = self.read(slot, there);
-        let mut map = self.lock();
+        let mut map = self.map.lock();
         let number = map.place(&address, |address| self.connect(address, slot, false));
         Arc::clone(&map.nodes[usize::from(number)])
     }
@@ -279,7 +280,7 @@ impl SlotMap {
     }
 
     fn take_in(&self, view: View) {
-        let mut map = self.lock();
+        let mut map = self.map.lock();
         if view.epoch < map.epoch && map.older < ANEW {
             map.older += 1;
             return;
@@ -421,10 +422,6 @@ impl SlotMap {
             Ok((_, node)) if host.is_empty() => node.address.with_port(port),
             _ => self.config.address.with_host(host, port),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Map> {
-        self.map.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

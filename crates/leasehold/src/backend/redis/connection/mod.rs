@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::{Future, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -38,6 +38,7 @@ use super::{
 use crate::{
     backend::{Cause, Event, Failure, Sent, common::stall::StallDetector},
     clock::Clock,
+    sync::Mutex,
     task::spawn,
 };
 
@@ -304,10 +305,7 @@ impl Connection {
     /// is denied or missing, or the server is full.
     pub(super) async fn subscribe(&self, channel: &str) -> Result<bool, Failure> {
         let once = {
-            let mut subscribed = self
-                .subscribed
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut subscribed = self.subscribed.lock();
             Arc::clone(subscribed.entry(channel.into()).or_default())
         };
         match once.get() {
@@ -349,12 +347,7 @@ impl Connection {
 
     /// Takes the subscription back. What goes wrong costs a message now and then.
     pub(super) async fn unsubscribe(&self, channel: &str) {
-        let lock = || self.subscribed.lock();
-        drop(
-            lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(channel),
-        );
+        drop(self.subscribed.lock().remove(channel));
         let _ = if let Some(listener) = &self.listener {
             let mut listener = listener.lock().await;
             self.bounded(listener.unsubscribe(channel)).await

@@ -1,11 +1,11 @@
 //! Whether a manager has a connection, shared between its callers and its reconnecting task.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::{Notify, futures::Notified};
 
 use super::Connection;
-use crate::backend::Failure;
+use crate::{backend::Failure, sync::Mutex};
 
 /// Whether there is a connection.
 #[derive(Clone, Debug)]
@@ -41,28 +41,24 @@ impl SharedState {
     }
 
     pub(super) fn state(&self) -> State {
-        self.lock().clone()
+        self.state.lock().clone()
     }
 
     pub(super) fn set(&self, state: State) {
         // The old one is dropped when nobody is locked out by that.
-        let old = std::mem::replace(&mut *self.lock(), state);
+        let old = std::mem::replace(&mut *self.state.lock(), state);
         drop(old);
         self.changed.notify_waiters();
     }
 
     /// Gives the connection to no further request if it `is_unused`, in one step.
     pub(super) fn withdraw_if(&self, is_unused: impl FnOnce() -> bool) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         is_unused().then(|| *state = State::Connecting).is_some()
     }
 
     /// The next change; to be taken before the state is looked at.
     pub(super) fn change(&self) -> Notified<'_> {
         self.changed.notified()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

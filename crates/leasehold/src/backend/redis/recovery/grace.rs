@@ -12,7 +12,7 @@ use std::{
     borrow::Borrow,
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -22,15 +22,18 @@ use leasehold_core::{Instant, Name, Owner, Reclaim};
 use tokio::sync::{SetOnce, watch};
 
 use super::{Epoch, Recovery};
-use crate::backend::{
-    Failure,
-    redis::{
-        config::Config,
-        connection::{Connection, Fault, ServerInfo},
-        keys::Keys,
-        script::{Call, EPOCH, RECLAIM},
-        wire,
+use crate::{
+    backend::{
+        Failure,
+        redis::{
+            config::Config,
+            connection::{Connection, Fault, ServerInfo},
+            keys::Keys,
+            script::{Call, EPOCH, RECLAIM},
+            wire,
+        },
     },
+    sync::Mutex,
 };
 
 /// The state of one connection. A new connection starts afresh, because it may lead to a new process.
@@ -139,7 +142,7 @@ impl Grace {
     }
 
     pub(super) fn reclaiming(&self) -> MutexGuard<'_, HashMap<Owner, watch::Sender<()>>> {
-        (self.reclaiming.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.reclaiming.lock()
     }
 
     /// The calls that restore the leases of those `owners` whose guards are valid at this moment.

@@ -7,7 +7,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -17,7 +17,7 @@ use leasehold_core::Instant;
 
 pub(super) use self::{epoch::Epoch, grace::Grace};
 use super::{config::Config, release::Release};
-use crate::{backend::Demand, clock::Clock};
+use crate::{backend::Demand, clock::Clock, sync::Mutex};
 
 mod epoch;
 mod grace;
@@ -92,7 +92,7 @@ impl Recovery {
     }
 
     fn releases(&self) -> MutexGuard<'_, VecDeque<Release>> {
-        (self.shared_releases.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.shared_releases.lock()
     }
 
     /// Whether a pushed grant may come from a server that lacks the rightful holder.

@@ -7,7 +7,7 @@ use std::{
     collections::VecDeque,
     future::pending,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -21,6 +21,7 @@ use crate::{
         redis::{Redis, connection::Connection},
     },
     clock::Clock,
+    sync::Mutex,
 };
 
 /// For how long a poll covers grants, so that a healthy acquire sends no further request.
@@ -61,7 +62,7 @@ pub(in crate::backend::redis) struct ReplicaCounts(Mutex<VecDeque<(Instant, u32)
 
 impl ReplicaCounts {
     pub(in crate::backend::redis) fn note(&self, now: Instant, count: u32) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         if counts.back().is_none_or(|it| it.1 != count) {
             counts.push_back((now, count));
         }
@@ -69,7 +70,7 @@ impl ReplicaCounts {
 
     /// The greatest count since the last `quorum`. Earlier ones are forgotten.
     fn since(&self, quorum: Instant) -> u32 {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         while counts.get(1).is_some_and(|it| it.0 <= quorum) {
             counts.pop_front();
         }

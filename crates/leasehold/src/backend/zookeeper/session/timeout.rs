@@ -4,16 +4,13 @@
 //! the relay first asks for an extra session, and resumes the real one only once no guard's
 //! deadline lies beyond what that was granted. Until then the old timeout keeps the session.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold_core::{Instant, Ttl};
 use tokio::sync::Notify;
 
 use super::window::SyncWindow;
-use crate::clock::Clock;
+use crate::{clock::Clock, sync::Mutex};
 
 /// A session's timeout, and the deadlines that rely on it.
 #[derive(Debug)]
@@ -52,22 +49,22 @@ impl SessionTimeout {
     }
 
     pub(super) fn opened(&self, session: i64, granted: Duration) {
-        self.lock().session = Some(session);
+        self.state.lock().session = Some(session);
         self.lower(granted);
     }
 
     /// Whether a connect request for `session` resumes this one. Zero opens a new session.
     pub(super) fn is_resumed_by(&self, session: i64) -> bool {
-        session != 0 && self.lock().session.is_none_or(|it| it == session)
+        session != 0 && self.state.lock().session.is_none_or(|it| it == session)
     }
 
     pub(super) fn get(&self) -> Duration {
-        self.lock().timeout
+        self.state.lock().timeout
     }
 
     /// As much of `ttl` as the timeout less the sync `window` covers. A guard may rely on it.
     pub(super) fn promise(&self, ttl: Ttl, window: Duration) -> Ttl {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let ttl = ttl.min(Ttl::clamped(state.timeout.saturating_sub(window)));
         let until = self.clock.now().after(ttl.get());
         state.promised_until = state.promised_until.max(until);
@@ -77,7 +74,7 @@ impl SessionTimeout {
     /// Limits further promises to `offered`, and returns how long it takes until the earlier ones
     /// are within it.
     pub(super) fn lower(&self, offered: Duration) -> Duration {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.timeout = state.timeout.min(offered);
         state.promised_until - self.clock.now().after(offered)
     }
@@ -91,12 +88,8 @@ impl SessionTimeout {
 
     /// Waits until every deadline that was promised so far has passed by `margin`.
     pub(super) async fn outlast_promises(&self, margin: Duration) {
-        let until = self.lock().promised_until;
+        let until = self.state.lock().promised_until;
         self.clock.sleep_until(until.after(margin)).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -36,6 +36,7 @@ use crate::{
     },
     clock::Clock,
     random::Random,
+    sync::Mutex,
 };
 
 /// The opcode of `closeSession`.
@@ -263,7 +264,7 @@ impl Upstream {
 
     /// Reports a refusal once no other server has accepted a connection either.
     fn record(&self, error: Option<&io::Error>) {
-        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.failed.lock();
         let (count, last) = std::mem::take(&mut *failed);
         let Some(error) = error else {
             return;
