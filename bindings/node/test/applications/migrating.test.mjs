@@ -14,7 +14,7 @@ const server = new Redis(url)
 after(() => server.disconnect())
 
 /** The row of a table that begins with `start`. */
-const row = (start) => page.split('\n').find((line) => line.startsWith(`| ${start}`))
+const row = (start, text = page) => text.split('\n').find((line) => line.startsWith(`| ${start}`))
 
 /** Runs `code` after the sample of a `stage`, with `data` as a client without a prefix. */
 function start(t, stage, code) {
@@ -81,8 +81,9 @@ test('work that hangs keeps its lock for the old expiry, and then loses it', asy
 test('the names and TTLs that the page calls invalid are refused', async () => {
   const locks = connect(url)
   const attempt = async (name, ttl) => locks.lock(name, { ttl }).tryAcquire()
-  const longest = Number(row('A name has').match(/over (\d+) bytes/)[1])
-  const [, ms, hours] = row('The expiry is').match(/under (\d+) ms or over (\d+) hours/)
+  const limits = readFileSync('../../docs/limits.md', 'utf8')
+  const longest = Number(row("A lock's name", limits).match(/to (\d+) bytes/)[1])
+  const [, ms, hours] = row('A TTL', limits).match(/(\d+) ms to (\d+) hours/)
   await (await attempt('n'.repeat(longest), `${hours}h`)).release()
   locks.lock('brief', { ttl: Number(ms) })
   await assert.rejects(attempt('n'.repeat(longest + 1)), Invalid)
@@ -91,8 +92,8 @@ test('the names and TTLs that the page calls invalid are refused', async () => {
   await assert.rejects(attempt('long', `${hours}h1s`), Invalid)
 })
 
-test("without a replica, one of the options for Redisson's users fails and one locks", async () => {
-  const [strict, lenient] = [...page.matchAll(/^- With `(\?.*?)`/gm)].map(([, option]) =>
+test('without a replica, requiring one fails and preferring one locks', async () => {
+  const [strict, lenient] = ['?replicas=require:1', '?replicas=prefer:1'].map((option) =>
     connect(url + option).lock(`replicas${option}`),
   )
   await assert.rejects(strict.tryAcquire(), /replica/)
