@@ -76,7 +76,7 @@ fn library(file: &File, backends: &[&str]) -> Vec<Finding> {
             }
             ["crate", first, ..] if own.is_some() && !BELOW.contains(&first) => (
                 "is above the backends",
-                "a backend knows only the trait, `clock`, `random`, `os`, `process`, `runtime`, `task` and `error`",
+                "a backend knows only the trait, `clock`, `random`, `os`, `process`, `runtime`, `sync`, `task` and `error`",
             ),
             _ => continue,
         };
@@ -93,6 +93,7 @@ const BELOW: &[&str] = &[
     "os",
     "process",
     "runtime",
+    "sync",
     "task",
     "error",
     "Error",
