@@ -159,6 +159,35 @@ class SqlAlchemy(Bank):
                 session.commit()
         self.assertEqual(self.balance(), 9)
 
+    def test_a_query_that_overwrites_objects_keeps_the_changes_of_an_earlier_block(self):
+        query = sa.select(Account).execution_options(populate_existing=True)
+        with Session(self.engine, autoflush=False) as session:
+            for reload in (
+                lambda: session.get(Account, 7, populate_existing=True),
+                lambda: session.scalars(query).one(),
+                lambda: session.query(Account).populate_existing().one(),
+            ):
+                for _ in range(2):
+                    with self.locks.lock("a"):
+                        reload().balance += 1
+                session.commit()
+        self.assertEqual(self.balance(), 6)
+
+    def test_a_later_block_can_discard_its_own_change(self):
+        with Session(self.engine) as session:
+            session.add(other := Account(id=8, balance=0))
+            session.commit()
+            account = session.get_one(Account, 7)
+            session.refresh(other)
+            with self.locks.lock("a"):
+                session.refresh(account)
+                account.balance += 1
+            with self.locks.lock("b"):
+                other.balance = 100
+                session.refresh(other)
+            session.commit()
+            self.assertEqual((account.balance, other.balance), (1, 0))
+
     def test_what_sqlite_runs_outside_a_transaction_keeps_nothing(self):
         with self.other_database().connect() as db:
             for sql in ("CREATE TABLE notes (id int)", "VACUUM"):

@@ -72,3 +72,9 @@ def from_json(text: str) -> Exception:
     if error.hint:
         error.add_note(f"hint: {error.hint}")
     return error
+
+
+def with_hint[E: Error](error: E, hint: str) -> E:
+    error.hint = hint
+    error.add_note(f"hint: {hint}")
+    return error

@@ -8,8 +8,8 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
-from ._errors import Invalid
-from ._fence_sql import Plan, Row, with_hint
+from ._errors import Invalid, with_hint
+from ._fence_sql import Plan, Row
 
 _DIALECTS = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
 

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from . import _native
-from ._errors import Invalid
-from ._fence_sql import stale, with_hint
+from ._errors import Invalid, with_hint
+from ._fence_sql import stale
 
 Word = str | bytes | bytearray | memoryview | int | float  # `isinstance` refuses a `type` alias
 type Command = Sequence[Word]

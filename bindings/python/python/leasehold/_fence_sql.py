@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Generator
 
 from . import _native
-from ._errors import Error, Lost, checked
+from ._errors import Error, Lost, checked, with_hint
 
 type Row = tuple[object, ...] | None
 type Statements = Generator[tuple[str, tuple[object, ...]], Row]
@@ -109,9 +109,3 @@ def stale(name: str, token: int, seen: int) -> Stale:
     error.seen = seen
     hint = "stop, and roll back any transaction: a later holder has acquired the lock"
     return with_hint(error, hint)
-
-
-def with_hint[E: Error](error: E, hint: str) -> E:
-    error.hint = hint
-    error.add_note(f"hint: {hint}")
-    return error

@@ -2,10 +2,12 @@
 
 import os
 import sys
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from weakref import WeakSet
 
+from sqlalchemy import inspect
 from sqlalchemy.engine import Engine
 from sqlalchemy.orm import Session, SessionTransaction
 
@@ -45,12 +47,21 @@ def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
     return connection
 
 
+def _query(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
+    """Without autoflush, `populate_existing` would discard an earlier block's changes."""
+    if _earlier_changes(session):
+        session.flush()
+    return _use(method, session, *args, **kwargs)
+
+
 def _reload(can_flush: bool, method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
     """A block begins by reloading its objects, which would discard an earlier block's changes."""
-    changes = sessions.find(session)
-    # While one of the session's methods runs, the call is a listener's, perhaps in a flush.
-    is_kept = changes and changes.holds and not changes.running
-    if is_kept and open_holds() and any(map(session.is_modified, session.dirty)):
+    earlier = _earlier_changes(session)
+    if earlier and (instance := args[0] if args else kwargs.get("instance")) is not None:
+        state = inspect(instance)
+        cascade = state.mapper.cascade_iterator("refresh-expire", state)
+        earlier &= {state, *(it for _, _, it, _ in cascade)}
+    if earlier:
         extension = sys.modules.get("sqlalchemy.ext.asyncio")
         if not can_flush and extension and extension.async_session(session):
             raise Invalid("this would discard the changes of an earlier lock: await flush() first")
@@ -58,16 +69,31 @@ def _reload(can_flush: bool, method: Any, session: Any, *args: Any, **kwargs: An
     return method(session, *args, **kwargs)
 
 
+def _earlier_changes(session: Any) -> set[Any]:
+    """In a block, the states of the objects that an earlier block has left modified."""
+    changes = sessions.find(session)
+    # While one of the session's methods runs, the call is a listener's, perhaps in a flush.
+    if not (changes and changes.holds and not changes.running and open_holds()):
+        return set()
+    return changes.modified & _modified(session)
+
+
+def _modified(session: Any) -> set[Any]:
+    return {inspect(it) for it in session.dirty if session.is_modified(it)}
+
+
 def _keep_for_changes(hold: Hold, used: WeakSet[Any]) -> None:
     for session in used:
         if _has_changes(session) and not (changes := sessions.of(session)).is_claimed(hold):
             changes.database = session.bind and database_of(session.bind)
             changes.keep([hold])
+            with suppress(Exception):  # as in `_has_changes`
+                changes.modified = _modified(session)
 
 
 def _has_changes(session: Any) -> bool:
     try:
-        return bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
+        return bool(session.new or session.deleted or _modified(session))
     except Exception:  # a thread that outlives the block is changing it, or a comparison has failed
         return True
 
@@ -115,7 +141,7 @@ def _await(releases: list[Any]) -> None:
         await_releases(releases)
 
 
-_USES = ("execute", "scalar", "scalars", "get", "add", "add_all", "delete", "merge")
+_USES = ("add", "add_all", "delete", "merge")
 wrap(
     (SessionTransaction, "commit", _commit),
     (SessionTransaction, "close", _close),
@@ -124,6 +150,7 @@ wrap(
     # An async session calls these two without awaiting them.
     *((Session, it, partial(_reload, False)) for it in ("expire", "expire_all")),
     (Session, "connection", _connection),
+    *((Session, it, _query) for it in ("execute", "scalar", "scalars", "get")),
     *((Session, it, _use) for it in _USES),
     *((Session, it, _use) for it in ("delete_all", "merge_all") if hasattr(Session, it)),  # 2.1
 )

@@ -17,7 +17,7 @@ lazy import logging
 
 from . import _native
 from ._calls import wait
-from ._errors import Error, Invalid, Lost
+from ._errors import Error, Invalid, Lost, with_hint
 from ._holds import Hold, mutex, ticks
 from ._statements import Kind, kind_of, reads_snapshot, savepoint_name
 
@@ -229,10 +229,8 @@ def await_releases(releases: Iterable[_native.Call]) -> None:
 
 
 def refused(message: str) -> Invalid:
-    error = Invalid(message)
-    error.hint = "if the lock does not protect those rows, pass it check_transaction=False"
-    error.add_note(f"hint: {error.hint}")
-    return error
+    hint = "if the lock does not protect those rows, pass it check_transaction=False"
+    return with_hint(Invalid(message), hint)
 
 
 def _old_snapshot() -> Invalid:

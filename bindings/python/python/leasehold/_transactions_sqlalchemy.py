@@ -37,6 +37,8 @@ class Changes(Transaction):
     def __init__(self) -> None:
         super().__init__()
         self.roots: set[Root] = set()
+        self.modified: set[object] = set()
+        """The states of the objects that were modified when a block last ended."""
         self.database: object = None
         """That of the session's bind, if it has one."""
 
