@@ -1,9 +1,10 @@
-//! A mutex in a store that crashes and returns with older data. Holders restore their leases in a
-//! grace period.
+//! A mutex or a semaphore in a store that crashes, and returns with older data or with none. Holders
+//! restore their leases in a grace period.
 //!
 //! Each client acquires once. The clients are the core's [`Lifecycle`], and the store is its
-//! [`Entry`]. The grace period lasts until every holder has reconnected, which is the assumption that
-//! the manual states.
+//! [`Entry`]. A new server process is *cold*: it lacks the acquire scripts, and the first client that
+//! reads its epoch begins the period. That lasts until every holder has reconnected, which is the
+//! assumption that the manual states.
 
 use std::time::Duration;
 
@@ -17,11 +18,11 @@ use leasehold_core::{
 };
 use stateright::{Model, Property};
 
-/// Two guards are never valid at once.
+/// No more guards are valid at once than the lock admits.
 pub const EXCLUSIVE: &str = "one holder";
 /// No holder loses its lock, and no release finds it lost.
 pub const KEPT: &str = "a punctual holder keeps its lock";
-/// Each grant has a greater token than the last.
+/// Each grant of a mutex has a greater token than the last.
 pub const RISING: &str = "tokens rise";
 
 /// No lease ends by itself while the model runs.
@@ -30,6 +31,12 @@ const TTL: Ttl = Ttl::DEFAULT;
 /// A rule that the clients leave out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omitted {
+    /// A cold server has a grace period, even if nothing else shows that it has replaced another.
+    ColdPeriod,
+    /// A client that a proxy has moved to a cold server reads the epoch before it loads the scripts.
+    EpochBeforeScripts,
+    /// The acquire scripts are loaded only after the period.
+    LateScripts,
     /// No acquire is sent in the grace period.
     Pause,
     /// A renewal reclaims its lease.
@@ -45,6 +52,8 @@ pub enum Omitted {
 pub struct Crashes {
     /// How many clients there are.
     pub clients: usize,
+    /// What they all ask for.
+    pub mode: Mode,
     /// How often the store crashes.
     pub crashes: u8,
     /// What is broken on purpose.
@@ -57,10 +66,16 @@ pub struct State {
     /// In microseconds, on all clocks. Only a new token or a crash moves it.
     time: u64,
     data: Data,
-    snapshot: Data,
+    /// `None` until the first save, so that the server returns empty.
+    snapshot: Option<Data>,
     crashes: u8,
+    /// The server process has the acquire scripts.
+    is_warm: bool,
+    /// The process has had its grace period, or is the first one.
+    had_grace: bool,
     /// When the grace period began, while it lasts.
     grace: Option<u64>,
+    mode: Mode,
     clients: Vec<Client>,
     last_token: u64,
     broken: Option<&'static str>,
@@ -74,12 +89,15 @@ struct Client {
     lifecycle: Lifecycle,
     /// It has renewed its lease since the last crash.
     is_checked: bool,
+    /// It has read the epoch since the last crash.
+    knows_epoch: bool,
 }
 
 /// One step of the store, or of the client with this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Step {
+    ReadEpoch(usize),
     Acquire(usize),
     Renew(usize),
     Release(usize),
@@ -159,7 +177,7 @@ impl State {
         if !matches!(self.clients[client].lifecycle.phase(), Phase::Acquiring(_)) {
             return;
         }
-        if token.get() <= self.last_token {
+        if self.mode == Mode::Exclusive && token.get() <= self.last_token {
             self.broken = Some(RISING);
         }
         self.last_token = token.get();
@@ -186,6 +204,10 @@ impl State {
         }
     }
 
+    fn is_relied_on(&self, member: &Owner) -> bool {
+        self.holders().any(|at| owner(at) == *member)
+    }
+
     fn holders(&self) -> impl Iterator<Item = usize> {
         (0..self.clients.len()).filter(|it| self.clients[*it].lifecycle.is_held())
     }
@@ -196,8 +218,29 @@ impl Crashes {
         self.omitted != Some(rule)
     }
 
+    fn read_epoch(&self, state: &mut State, client: usize) {
+        let knew_another = state.clients[client].lifecycle.phase() != Phase::New;
+        let is_cold = !state.is_warm && self.has(Omitted::ColdPeriod);
+        if !state.had_grace && (is_cold || knew_another || state.snapshot.is_some()) {
+            state.had_grace = true;
+            state.grace = Some(state.time);
+        }
+        state.is_warm |= !self.has(Omitted::LateScripts);
+        state.clients[client].knows_epoch = true;
+    }
+
+    fn may_acquire(&self, state: &State, client: &Client) -> bool {
+        if client.knows_epoch {
+            state.grace.is_none() || !self.has(Omitted::Pause)
+        } else {
+            // A proxy has moved its connection, so only the missing scripts can stop it.
+            state.is_warm || !self.has(Omitted::EpochBeforeScripts)
+        }
+    }
+
     fn acquire(state: &mut State, client: usize) {
-        let mut request = Request::new(name(), owner(client), Mode::Exclusive, TTL);
+        state.is_warm = true;
+        let mut request = Request::new(name(), owner(client), state.mode, TTL);
         request.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
         state.apply(client, Event::Acquire);
         state.apply(client, Event::Send);
@@ -211,7 +254,7 @@ impl Crashes {
         if self.has(Omitted::Reclaim) {
             state.reclaim(client, false);
         }
-        let (mode, token) = (Mode::Exclusive, state.clients[client].lifecycle.token());
+        let (mode, token) = (state.mode, state.clients[client].lifecycle.token());
         let renewal = Renewal::new(name(), owner(client), mode, token, TTL);
         let outcome =
             Outcome::Answered(state.call(false, |it, turn| it.renew(&renewal, None, turn)));
@@ -252,7 +295,7 @@ impl Model for Crashes {
 
     fn init_states(&self) -> Vec<State> {
         let lifecycle = Lifecycle::new(Terms {
-            mode: Mode::Exclusive,
+            mode: self.mode,
             ttl: TTL,
             renew: Renew::UntilReleased,
             min_hold: None,
@@ -261,13 +304,17 @@ impl Model for Crashes {
         let client = Client {
             lifecycle,
             is_checked: true,
+            knows_epoch: true,
         };
         vec![State {
             time: 0,
             data: Data::default(),
-            snapshot: Data::default(),
+            snapshot: None,
             crashes: 0,
+            is_warm: true,
+            had_grace: true,
             grace: None,
+            mode: self.mode,
             clients: vec![client; self.clients],
             last_token: 0,
             broken: None,
@@ -275,8 +322,13 @@ impl Model for Crashes {
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        let may_acquire = state.grace.is_none() || !self.has(Omitted::Pause);
         for (at, client) in state.clients.iter().enumerate() {
+            let may_acquire = self.may_acquire(state, client);
+            let is_active = matches!(
+                client.lifecycle.phase(),
+                Phase::New | Phase::Acquiring(_) | Phase::Held
+            );
+            steps.extend((is_active && !client.knows_epoch).then_some(Step::ReadEpoch(at)));
             match client.lifecycle.phase() {
                 // The clients are alike, so they begin in order.
                 Phase::New => {
@@ -285,20 +337,15 @@ impl Model for Crashes {
                 }
                 Phase::Acquiring(_) => {
                     steps.extend(may_acquire.then_some(Step::Acquire(at)));
-                    steps.push(Step::Release(at));
+                    steps.extend(client.knows_epoch.then_some(Step::Release(at)));
                 }
-                Phase::Held => steps.extend([Step::Renew(at), Step::Release(at)]),
+                Phase::Held if client.knows_epoch => {
+                    steps.extend([Step::Renew(at), Step::Release(at)])
+                }
                 _ => {}
             }
         }
-        let is_relied_on = |it: &Owner| state.holders().any(|at| owner(at) == *it);
-        if state
-            .data
-            .0
-            .members
-            .iter()
-            .any(|it| !is_relied_on(&it.owner))
-        {
+        if !(state.data.0.members.iter()).all(|it| state.is_relied_on(&it.owner)) {
             steps.push(Step::Expire);
         }
         if state.grace.is_some() && state.holders().all(|at| state.clients[at].is_checked) {
@@ -312,19 +359,23 @@ impl Model for Crashes {
     fn next_state(&self, before: &State, step: Step) -> Option<State> {
         let mut state = before.clone();
         match step {
+            Step::ReadEpoch(client) => self.read_epoch(&mut state, client),
             Step::Acquire(client) => Self::acquire(&mut state, client),
             Step::Renew(client) => self.renew(&mut state, client),
             Step::Release(client) => self.release(&mut state, client),
-            Step::Expire => state.data.0.members.clear(),
-            Step::Save => state.snapshot = state.data.clone(),
+            Step::Expire => (state.data.0.members).retain(|it| before.is_relied_on(&it.owner)),
+            Step::Save => state.snapshot = Some(state.data.clone()),
             Step::Crash => {
-                (state.data, state.crashes) = (state.snapshot.clone(), state.crashes + 1);
+                state.data = state.snapshot.clone().unwrap_or_default();
+                state.crashes += 1;
                 state.time += 1;
-                state.grace = Some(state.time);
-                state
-                    .clients
-                    .iter_mut()
-                    .for_each(|it| it.is_checked = false);
+                state.is_warm = false;
+                state.had_grace = false;
+                state.grace = None;
+                for client in &mut state.clients {
+                    client.is_checked = false;
+                    client.knows_epoch = false;
+                }
             }
             Step::EndGrace => state.grace = None,
         }
@@ -333,7 +384,9 @@ impl Model for Crashes {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(EXCLUSIVE, |_, it: &State| it.holders().count() <= 1),
+            Property::always(EXCLUSIVE, |_, it: &State| {
+                it.holders().count() <= it.mode.limit().max(1) as usize
+            }),
             Property::always(KEPT, |_, it: &State| it.broken != Some(KEPT)),
             Property::always(RISING, |_, it: &State| it.broken != Some(RISING)),
         ]

@@ -41,16 +41,15 @@ impl Entry {
         let own = |it: &&mut Member| it.owner == *owner && !it.kept;
         if let Some(member) = self.members.iter_mut().find(own) {
             member.lengthen(turn.now, lease.ttl);
-        } else if self.fits(lease.mode) {
+        } else {
+            // This may overfill a semaphore. A rollback restores permits that were released, and the
+            // store cannot tell them from those of live holders. Newcomers wait until they fit.
             let (granted, end) = (
                 lease.granted.unwrap_or(turn.now),
                 turn.now.after(lease.ttl.get()),
             );
             let member = Member::new(owner.clone(), lease.mode, lease.token, granted, end);
             self.members.push(member);
-        } else {
-            // Joining a semaphore draws no token, so only the count shows that a permit was given away.
-            return false;
         }
         // The rollback may have put the holder back into the queue.
         self.queue.retain(|it| it.owner != *owner);

@@ -112,6 +112,34 @@ async fn every_lock_type_survives_a_crash() {
     }
 }
 
+/// The snapshot is full of permits that another client has released since.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn live_holders_keep_their_permits_beside_restored_ones() {
+    let mut server = snapshotting().await;
+    let url = server.url() + SLOW_GRACE;
+    let (earlier, client) = (connect(&url).await, connect(&url).await);
+    let pool = |client: &Client| client.semaphore("pool", 2).with_ttl(LONG);
+    let mut permits = Vec::new();
+    for _ in 0..2 {
+        permits.push(pool(&earlier).acquire().await.unwrap());
+    }
+    server.cli(&["SAVE"]);
+    let mut live = Vec::new();
+    for permit in permits {
+        permit.release().await.unwrap();
+        live.push(pool(&client).acquire().await.unwrap());
+    }
+    earlier.shutdown(SOON).await.unwrap();
+    drop(earlier);
+    server.restart(Data::Kept);
+    for guard in &live {
+        until_restored(&client, guard).await;
+    }
+    for guard in live {
+        guard.release().await.unwrap();
+    }
+}
+
 /// The snapshot has a reader and a permit that were released afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_shared_token_falls_after_a_crash() {

@@ -58,11 +58,9 @@ if member then
   lengthen(state, member, now + want.ttl)
 elseif state.kind == 'exclusive' then
   if want.ttl > call('PTTL', lock) then call('PEXPIREAT', lock, int(now + want.ttl)) end
-elseif fits(state, want) then
-  seat(state, owner, want, token)
 else
-  -- Joining a semaphore draws no token, so only the count shows that a permit was given away.
-  return 0
+  -- This may overfill a semaphore, whose restored permits may all have been released.
+  seat(state, owner, want, token)
 end
 -- The rollback may have put the holder back into the queue.
 forget(owner)
