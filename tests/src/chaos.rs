@@ -37,6 +37,7 @@ const MIN_GRANTS: usize = 21;
 #[allow(clippy::exhaustive_structs)] // written by tests
 pub struct Workload<'a> {
     /// The locks. Names that begin with `rw` are read-write locks, those with `pool` semaphores.
+    /// With timed holds, those with `leader` are elections, and `a+b` is a multi-lock.
     pub names: &'a [&'a str],
     /// The number of processes.
     pub processes: usize,
@@ -44,7 +45,7 @@ pub struct Workload<'a> {
     pub tasks: usize,
     /// How often each task acquires a lock; with 0, until the run ends.
     pub cycles: usize,
-    /// The TTL of all locks.
+    /// The TTL of all locks; with zero, the store's default.
     pub ttl: Duration,
     /// With a value, tasks only wait, hold for up to so many milliseconds and release. Without one
     /// they also try, cancel, drop guards and let leases expire.
@@ -70,6 +71,17 @@ impl Workload<'_> {
         hold_ms: Some(0),
         ..Self::MIXED
     };
+
+    fn arguments(&self) -> Vec<String> {
+        let mut words = vec![
+            self.tasks.to_string(),
+            self.cycles.to_string(),
+            self.ttl.as_millis().to_string(),
+            self.hold_ms.map_or("mixed".into(), |it| it.to_string()),
+        ];
+        words.extend(self.names.iter().map(|&name| name.into()));
+        words
+    }
 }
 
 /// Actors at one store.
@@ -103,17 +115,10 @@ impl Actors {
     /// Starts `workload` once all its processes are connected.
     #[must_use]
     pub fn start_with(program: &'static str, url: &str, workload: Workload, dice: Dice) -> Self {
-        let mut words = vec![
-            workload.tasks.to_string(),
-            workload.cycles.to_string(),
-            workload.ttl.as_millis().to_string(),
-            workload.hold_ms.map_or("mixed".into(), |it| it.to_string()),
-        ];
-        words.extend(workload.names.iter().map(|&name| name.into()));
         let mut actors = Self {
             program,
             url: url.into(),
-            workload: words,
+            workload: workload.arguments(),
             dice,
             actors: Vec::new(),
             started: 0,
@@ -130,7 +135,7 @@ impl Actors {
             records_requests: workload.hold_ms.is_none(),
         };
         for _ in 0..workload.processes {
-            actors.spawn();
+            actors.spawn(workload.arguments());
         }
         for (_, actor) in &actors.actors {
             actor.expect("ready");
@@ -173,7 +178,14 @@ impl Actors {
         for op in asked.map(|record| record.op).collect::<Vec<_>>() {
             self.note(at, &name, op, What::Killed);
         }
-        self.spawn().tell("start");
+        self.spawn(self.workload.clone()).tell("start");
+    }
+
+    /// Starts further actors with their own `workload`, which begin as soon as they can connect.
+    pub fn add(&mut self, workload: Workload) {
+        for _ in 0..workload.processes {
+            self.spawn(workload.arguments()).tell("start");
+        }
     }
 
     /// Pauses an actor for `span`, as on a machine that is suspended or swaps.
@@ -258,11 +270,11 @@ impl Actors {
         });
     }
 
-    fn spawn(&mut self) -> &mut Holder {
+    fn spawn(&mut self, workload: Vec<String>) -> &mut Holder {
         let name = format!("p{}", self.started);
         self.started += 1;
         let seed = self.dice.below(u64::MAX).to_string();
-        let words = [&self.url, &name, &seed].into_iter().chain(&self.workload);
+        let words = [&self.url, &name, &seed].into_iter().chain(&workload);
         let actor = Holder::start(self.program, &words.map(String::as_str).collect::<Vec<_>>());
         &mut self.actors.push_mut((name, actor)).1
     }

@@ -9,7 +9,8 @@
 //! ends after another, with "done". Unless its calls are mixed, it reports failures as "error ...".
 //!
 //! A name that begins with `rw` is read and written, one that begins with `pool` has three permits,
-//! any other is a lock.
+//! any other is a lock. Unless the calls are mixed, one that begins with `leader` is an election, and
+//! `a+b` is a multi-lock.
 
 #![allow(clippy::print_stdout)] // answering on stdout is this program's work
 
@@ -23,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, Guard, Mode, Renew, backend};
+use leasehold::{Client, Guard, LockRequest, Mode, Renew, backend};
 use leasehold_testkit::{
     history::{History, What},
     sim::{cancel::drop_after, dice::Dice, noted::Noted},
@@ -61,6 +62,10 @@ async fn main() {
             Err(error) => panic!("{error}"),
         }
     };
+    let ttl = match number(ttl) {
+        0 => store.capabilities().ttl.get(),
+        millis => Duration::from_millis(millis),
+    };
     let history = History::printed();
     let client = match hold_ms {
         Some(_) => Client::new(store),
@@ -76,7 +81,7 @@ async fn main() {
             history: history.clone(),
             process: process.clone(),
             names: names.to_vec(),
-            ttl: Duration::from_millis(number(ttl)),
+            ttl,
             hold_ms,
             over: Arc::clone(&over),
             op: task * 1_000_000,
@@ -114,6 +119,11 @@ impl Task {
         {
             self.op += 1;
             let name = self.dice.pick(&self.names);
+            let is_request = name.contains('+') || name.starts_with("leader");
+            if let (true, Some(most)) = (is_request, self.hold_ms) {
+                grants += u64::from(self.hold_request(&name, most).await);
+                continue;
+            }
             let renewed = self.hold_ms.is_some() || self.dice.chance(800);
             let renew = if renewed {
                 Renew::UntilReleased
@@ -228,6 +238,42 @@ impl Task {
         if self.dice.chance(700) {
             let _ = guard.release().await;
         }
+    }
+
+    /// Holds a multi-lock or a leadership for up to `most` milliseconds. Returns whether it got it.
+    async fn hold_request(&mut self, name: &str, most: u64) -> bool {
+        let mut request = LockRequest::new(name.split('+'));
+        request.ttl = Some(self.ttl);
+        request.wait = Some(LONG);
+        request.leader_value = name.starts_with("leader").then(|| self.process.clone());
+        // Each name is an operation of its own in the history.
+        let (first, names) = (self.op, Vec::from_iter(request.names()));
+        self.op += names.len() as u64;
+        let note_each = |what: &dyn Fn(&str) -> What| {
+            for (op, name) in (first..).zip(&names) {
+                self.history.record(&self.process, op, what(name));
+            }
+        };
+        note_each(&|name| What::Asked {
+            name: name.into(),
+            manner: Mode::Exclusive.into(),
+            renewed: true,
+        });
+        let Ok(held) = self.client.acquire(&request).await.inspect_err(report) else {
+            note_each(&|_| What::Refused);
+            return false;
+        };
+        let guard = |name: &str| held.guard(name).expect("it was requested");
+        note_each(&|name| What::Granted {
+            token: guard(name).fencing_token().get(),
+            deadline: guard(name).deadline().as_nanos(),
+        });
+        sleep(self.dice.millis(most)).await;
+        note_each(&|name| What::Release {
+            deadline: guard(name).deadline().as_nanos(),
+        });
+        held.release().await.unwrap_or_else(|error| report(&error));
+        true
     }
 
     fn note(&self, what: What) {

@@ -15,6 +15,7 @@ pub(crate) mod flush;
 mod full;
 mod health;
 mod loading;
+mod newcomers;
 mod notes;
 mod odd_names;
 pub(crate) mod peer;

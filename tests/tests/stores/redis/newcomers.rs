@@ -1,0 +1,134 @@
+//! A few holders of every lock type on stock deployments, and newcomers that arrive during an outage.
+//! A newcomer knows nothing of the former server, and is often the first to reach the next.
+
+use std::{thread, time::Duration};
+
+use leasehold_testkit::{
+    servers::{Data, RedisCluster, RedisServer, SentinelSet},
+    sim::dice::Dice,
+};
+use leasehold_tests::chaos::{Actors, Workload, now};
+
+use super::rollbacks::check_history;
+use crate::common::ACTOR;
+
+/// All names are in one slot of a cluster, and have the default TTL.
+const HOLDERS: Workload = Workload {
+    names: &["a{s}", "rw{s}", "pool{s}", "leader{s}", "x{s}+y{s}"],
+    processes: 2,
+    tasks: 2,
+    cycles: 0,
+    ttl: Duration::ZERO,
+    hold_ms: Some(3000),
+};
+
+/// About half of these holds last through a failover.
+const LONG_HOLDERS: Workload = Workload {
+    hold_ms: Some(55_000),
+    ..HOLDERS
+};
+
+const NEWCOMER: Workload = Workload {
+    processes: 1,
+    tasks: 3,
+    cycles: 1,
+    hold_ms: Some(500),
+    ..HOLDERS
+};
+
+fn progress(actors: &mut Actors, grants: usize) {
+    let before = actors.grants();
+    actors.wait_for_grants(before + grants);
+}
+
+fn check(mut actors: Actors) {
+    let errors = actors.stop().iter();
+    let losses = Vec::from_iter(errors.filter(|it| it.starts_with("error Lost")).cloned());
+    check_history(actors);
+    assert!(losses.is_empty(), "{losses:#?}");
+}
+
+/// The server keeps only what `SAVE` has written, and its user has these `permissions`.
+fn crash_thirty_times(permissions: &[&str], data: Data) {
+    let user = ["--user", "app", "on", ">secret", "~*", "&*"];
+    let settings = [
+        &["--appendonly", "no", "--save", ""],
+        &user[..],
+        permissions,
+    ]
+    .concat();
+    let mut server = RedisServer::start_with(&settings);
+    let url = format!("redis://app:secret@{}", server.address());
+    let mut actors = Actors::start_with(ACTOR, &url, HOLDERS, Dice::new(now()));
+    progress(&mut actors, 5);
+    for _ in 0..30 {
+        server.cli(&["SAVE"]);
+        progress(&mut actors, 3);
+        server.kill();
+        actors.add(NEWCOMER);
+        server.start_again(data);
+        progress(&mut actors, 8);
+    }
+    check(actors);
+}
+
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn no_holder_is_stopped_or_joined_on_an_emptied_server() {
+    crash_thirty_times(&["+@all"], Data::Lost);
+}
+
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn no_holder_is_stopped_or_joined_after_a_rollback() {
+    crash_thirty_times(&["+@all"], Data::Kept);
+}
+
+#[test]
+#[ignore = "deep: each crash takes several seconds"]
+fn no_holder_is_stopped_or_joined_without_info() {
+    crash_thirty_times(&["+@all", "-@dangerous"], Data::Kept);
+}
+
+/// `fail_over` kills the primary, and returns when the deployment is whole again.
+fn fail_over_ten_times(url: &str, mut fail_over: impl FnMut() + Send) {
+    let mut actors = Actors::start_with(ACTOR, url, LONG_HOLDERS, Dice::new(now()));
+    for _ in 0..10 {
+        progress(&mut actors, 2);
+        thread::scope(|scope| {
+            scope.spawn(&mut fail_over);
+            actors.add(NEWCOMER);
+        });
+    }
+    check(actors);
+}
+
+#[test]
+#[ignore = "deep: Sentinel waits 30 s before each failover"]
+fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
+    let mut set = SentinelSet::start();
+    for (name, millis) in [
+        ("down-after-milliseconds", "30000"),
+        ("failover-timeout", "180000"),
+    ] {
+        set.tell_all(&["SENTINEL", "SET", "main", name, millis]);
+    }
+    fail_over_ten_times(&set.url(), || {
+        set.kill_primary();
+        set.wait_until_whole();
+    });
+}
+
+#[test]
+#[ignore = "deep: a cluster waits 15 s before each failover"]
+fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_a_cluster() {
+    let mut cluster = RedisCluster::start();
+    fail_over_ten_times(&cluster.url(), || {
+        // A restarted server has the test kit's timeout again.
+        for server in (0..6).map(|index| cluster.server(index)) {
+            server.cli(&["CONFIG", "SET", "cluster-node-timeout", "15000"]);
+        }
+        cluster.kill_primary("{s}");
+        cluster.wait_until_whole();
+    });
+}
