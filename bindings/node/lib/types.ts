@@ -23,7 +23,7 @@ export interface ClientOptions extends Pick<LockOptions, 'wait' | 'ttl' | 'label
 }
 
 export interface LeaseOptions {
-  /** How long the lock outlives a holder that crashed. Default: 30 s. */
+  /** How long the lock outlives a holder that crashed. Default: 30 s on most stores. */
   ttl?: Duration
   /** Shown by `inspect` and `leasehold status`. */
   label?: string

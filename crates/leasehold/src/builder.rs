@@ -7,8 +7,8 @@ use tokio::runtime::Handle;
 use crate::driver::telemetry::meter::Grouping;
 use crate::{
     backend::{
-        Attachment, Backend, ClientHandle, TokenBase, common::password::Password, with_password,
-        without_password,
+        Attachment, Backend, Capabilities, ClientHandle, TokenBase, common::password::Password,
+        with_password, without_password,
     },
     client::Client,
     connect::{self, Options},
@@ -171,7 +171,8 @@ impl ClientBuilder {
     }
 
     /// The TTL of locks that set none with [`with_ttl`](crate::Lock::with_ttl): 100 ms to 24 h.
-    /// Default: 30 s, or 60 s in a bucket, where each renewal is a billed request.
+    /// Default: 30 s. It is 60 s in a bucket, where each renewal is a billed request. To outlast a
+    /// failover, it is 60 s behind a PostgreSQL pooler, and 90 s with Redis Sentinel or Cluster.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
@@ -369,7 +370,7 @@ impl ClientBuilder {
     }
 
     fn check_settings(&self, url: &str) -> Result<()> {
-        self.defaults(Ttl::DEFAULT)?;
+        self.defaults(Capabilities::new(""))?;
         let mut ignored = self.variables.clone();
         ignored.prefix.take_if(|_| self.prefix.is_some());
         ignored.token_base.take_if(|_| self.token_base.is_some());
@@ -429,7 +430,7 @@ impl ClientBuilder {
         thread: Option<OwnThread>,
         store: Option<Arc<str>>,
     ) -> Result<Client> {
-        let defaults = self.defaults(backend.capabilities().ttl)?;
+        let defaults = self.defaults(backend.capabilities())?;
         let backend = match self.token_base.unwrap_or(0) {
             0 => backend,
             base => Arc::new(TokenBase::new(backend, base)),
@@ -457,9 +458,9 @@ impl ClientBuilder {
         Ok(Client::assemble(driver, defaults))
     }
 
-    /// Checks what was set. `ttl` is the store's own.
-    fn defaults(&self, ttl: Ttl) -> Result<Defaults> {
-        let ttl = self.ttl.map_or(Ok(ttl), Ttl::new)?;
+    /// Checks what was set. The `store` has the default TTL.
+    fn defaults(&self, store: Capabilities) -> Result<Defaults> {
+        let ttl = self.ttl.map_or(Ok(store.ttl), Ttl::new)?;
         let label = Label::new(self.label.as_str())?;
         if self.call_timeout.is_zero() || self.connect_timeout.is_zero() {
             return Err(Error::new(
@@ -477,6 +478,7 @@ impl ClientBuilder {
             wait: self.wait,
             jitter: self.random.branch(),
             ttl,
+            least_job_ttl: store.least_job_ttl.filter(|_| self.ttl.is_none()),
             renew: self.renew,
             label,
         })

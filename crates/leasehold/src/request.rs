@@ -56,6 +56,8 @@ pub(crate) struct Defaults {
     /// For the default wait.
     pub(crate) jitter: Random,
     pub(crate) ttl: Ttl,
+    /// How far a frequent job lowers `ttl`, which it does only if nobody has chosen that.
+    pub(crate) least_job_ttl: Option<Ttl>,
     pub(crate) renew: Renew,
     pub(crate) label: Label,
 }

@@ -122,7 +122,7 @@ macro_rules! terms {
 
             /// How long the lease lives in the store when nobody renews it: 100 ms to 24 h, a
             /// fraction of a millisecond rounded up. Default: the client's setting, which defaults
-            /// to 30 s, or 60 s in a bucket.
+            /// to 30 s on most stores.
             ///
             /// It bounds how long others wait for a holder that died, and how long an outage of the
             /// store may last before the lock is lost.

@@ -85,6 +85,6 @@ impl Register {
                 confirmed: Instant::ORIGIN,
             })
         };
-        GracePeriod::new(Duration::ZERO, now).at(now, commands, lease_of)
+        GracePeriod::new(GracePeriod::LENGTH, Duration::ZERO, now).at(now, commands, lease_of)
     }
 }

@@ -8,6 +8,7 @@
 mod bucket;
 mod common;
 mod conditions;
+mod default_ttl;
 mod etcd;
 mod every_store;
 mod executors;

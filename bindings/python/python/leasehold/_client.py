@@ -46,7 +46,7 @@ class Client:
             wait: How long to wait for the lock or for an unavailable store. `math.inf` waits
                 without a limit, as permits do by default. Other locks give up after about 30
                 seconds, or after their TTL if that is longer.
-            ttl: How long the lock outlives a holder that crashed. Default: 30 s.
+            ttl: How long the lock outlives a holder that crashed. Default: 30 s on most stores.
             shared: Acquire a read lock. The plain lock of the same name is the write lock.
             permits: Acquire one permit of a semaphore of this size.
             at_least: Keep the name taken for this long, even after the release.

@@ -57,7 +57,7 @@ pub(crate) struct Run {
 pub(crate) struct Holding {
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// How long the lock lasts without renewal: 100ms to 24h [default: 30s, in a bucket 60s]
+    /// How long the lock lasts without renewal: 100ms to 24h [default: 30s on most stores]
     #[arg(long, value_name = "DUR", value_parser = check::ttl)]
     #[arg(help_heading = LIMITS)]
     pub(crate) ttl: Option<Duration>,

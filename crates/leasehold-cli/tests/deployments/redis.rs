@@ -75,7 +75,7 @@ fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
         .run(|workload| fail_over_with_a_lagging_replica(&set, workload));
 }
 
-/// The promotion hangs until the Sentinels abort it, under the longest timeout that `doctor` accepts.
+/// The promotion hangs until the Sentinels abort it, under a timeout of a third of the TTL.
 #[test]
 #[ignore = "deep: a failover takes seconds"]
 fn sentinel_promotion_that_hangs() {

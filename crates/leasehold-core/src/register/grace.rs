@@ -38,15 +38,16 @@ pub struct Grace {
 }
 
 impl GracePeriod {
-    /// It is long enough for a holder that polls once a second to replace a silent connection.
+    /// The default length, which is enough for a holder that polls once a second to replace a silent connection.
     pub const LENGTH: Duration = Duration::from_secs(3);
 
-    /// The store has reported the `age` of its epoch, in a reply that had arrived by `now`.
+    /// A period of this `length`. The store has reported the `age` of its epoch, in a reply that had
+    /// arrived by `now`.
     ///
     /// The reply's delay can only move the end later, so this process never grants too early.
     #[must_use]
-    pub fn new(age: Duration, now: Instant) -> Self {
-        let end = now.after(Self::LENGTH.saturating_sub(age));
+    pub fn new(length: Duration, age: Duration, now: Instant) -> Self {
+        let end = now.after(length.saturating_sub(age));
         Self { noticed: now, end }
     }
 
@@ -141,14 +142,9 @@ impl Grace {
 
         // No write in the period raises the counter above the base. If it is there, a client whose
         // period had ended has granted the lock since the failover, and the reclaim must fail.
-        let mut fits = restored.reclaim(owner, &lease, base + 1..u64::MAX, turn);
-
-        // If a semaphore has no room for all of them, this permit has been given away.
-        for member in sharers {
-            fits &= restored.fits(member.mode);
-            restored.members.push(member);
-        }
-        fits.then_some(restored)
+        let is_restored = restored.reclaim(owner, &lease, base + 1..u64::MAX, turn);
+        restored.members.extend(sharers);
+        is_restored.then_some(restored)
     }
 }
 

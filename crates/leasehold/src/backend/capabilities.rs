@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use leasehold_core::Ttl;
 
 /// What a store can do and what it promises, as data.
@@ -45,6 +47,9 @@ pub struct Capabilities {
     pub networked: bool,
     /// The TTL of locks that ask for none of their own.
     pub ttl: Ttl,
+    /// The least default TTL of a job, if `ttl` was raised to cover a slow failover. With all of
+    /// that, a crash would cost a frequent job its next runs.
+    pub(crate) least_job_ttl: Option<Ttl>,
     /// The longest TTL that it grants.
     #[doc(hidden)] // for the driver and the benchmarks
     pub max_ttl: Ttl,
@@ -76,8 +81,18 @@ impl Capabilities {
             reuses_keys: false,
             networked: false,
             ttl: Ttl::DEFAULT,
+            least_job_ttl: None,
             max_ttl: Ttl::MAX,
             watch_every_ms: 1000,
         }
+    }
+
+    /// Raises the default TTL to one that outlasts the store's failover, if that needs one.
+    pub(crate) fn with_failover_ttl(mut self, ttl: Option<Duration>) -> Self {
+        if let Some(ttl) = ttl {
+            self.least_job_ttl = Some(self.ttl);
+            self.ttl = Ttl::clamped(ttl);
+        }
+        self
     }
 }

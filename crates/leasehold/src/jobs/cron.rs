@@ -1,7 +1,7 @@
 //! Cron expressions, and the occurrences that they have in a time zone.
 
 use std::{
-    fmt, fs,
+    fmt, fs, iter,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -161,6 +161,20 @@ impl Cron {
     /// As [`next_after`](Self::next_after).
     pub fn occurrence_of_call(&self, time: SystemTime) -> Result<Occurrence> {
         self.latest(time.checked_add(EARLY).unwrap_or(time))
+    }
+
+    /// The longest TTL with which a run that crashes costs none of the occurrences after `now`: the
+    /// tolerated skew or half the deadline, whichever is less for any of them.
+    #[doc(hidden)] // for the crontab runner
+    #[must_use]
+    pub fn tolerated_ttl(&self, now: SystemTime) -> Duration {
+        /// Enough to meet the shortest gap between the minutes of an hour.
+        const OCCURRENCES: usize = 32;
+        let first = self.occurrence_of_call(now).ok();
+        let occurrences = iter::successors(first, |it| self.next_after(it.at).ok());
+        let limit = |it: Occurrence| it.skew.min(span(it.at, it.deadline) / 2);
+        let limits = occurrences.take(OCCURRENCES).map(limit);
+        limits.min().unwrap_or_default()
     }
 
     /// `time` in the schedule's zone, for people: `Mon 2026-01-05 06:00:00 +01:00`.

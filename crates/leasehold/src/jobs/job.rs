@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::run;
+use leasehold_core::{Mode, Ttl, run};
 
 #[cfg(feature = "cron")]
 use super::occurrence;
@@ -14,6 +14,7 @@ use super::{
     wire::Plan,
 };
 use crate::{
+    driver::acquire::spec::LockSpec,
     error::{Error, ErrorKind, Result},
     terms::Terms,
 };
@@ -331,6 +332,22 @@ impl OncePer {
         };
         let call = occurrence::Call::new(self, cron)?;
         call.may_start_late().await
+    }
+
+    /// The job's lock. Its default TTL covers a slow failover only as far as the schedule allows,
+    /// because a crashed run blocks the next one for that long.
+    pub(super) fn lock_spec(&self) -> Result<LockSpec> {
+        let Terms { client, request } = &self.terms;
+        let mut spec = self.terms.ask(Mode::Exclusive)?;
+        if let (None, Some(least)) = (request.ttl, client.defaults().least_job_ttl) {
+            let tolerated = match &self.timing {
+                Timing::Period(period) => *period / 4,
+                #[cfg(feature = "cron")]
+                Timing::Cron(cron) => cron.tolerated_ttl(client.clock().wall()),
+            };
+            spec.ttl = Ttl::clamped(tolerated).clamp(least, spec.ttl);
+        }
+        Ok(spec)
     }
 
     /// The state of a run that has just got its lock.

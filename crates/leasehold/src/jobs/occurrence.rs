@@ -10,8 +10,7 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, JobEnding, Mode, Name, Ttl, backoff::Backoff,
-    lifecycle::Event, run,
+    FencingToken, Holder, HolderKind, JobEnding, Name, Ttl, backoff::Backoff, lifecycle::Event, run,
 };
 
 use super::{
@@ -61,7 +60,7 @@ impl<'a> Call<'a> {
             return Err(error.with_hint("use a period for interval timers"));
         }
         let client = &job.terms.client;
-        let spec = job.terms.ask(Mode::Exclusive)?;
+        let spec = job.lock_spec()?;
         client.require_jobs()?;
         client.driver().check_accepting()?;
         cron.advice().into_iter().for_each(warnings::advise);

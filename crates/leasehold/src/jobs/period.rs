@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Holder, HolderKind, Mode, Ttl};
+use leasehold_core::{Holder, HolderKind, Ttl};
 
 use super::{
     guard::{JobCall, JobGuard},
@@ -41,7 +41,7 @@ enum Verdict {
 impl Call<'_> {
     pub(super) async fn acquire(&self) -> Result<JobCall> {
         let client = &self.job.terms.client;
-        let mut ask = self.job.terms.ask(Mode::Exclusive)?;
+        let mut ask = self.job.lock_spec()?;
         self.check_schedule(ask.ttl.get())?;
         // A store without a minimum hold is sent one all the same, and rejects it.
         let defers = self.job.retry_failed && client.capabilities().min_hold;
@@ -92,7 +92,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn acquire_now(&self) -> Result<JobGuard> {
-        let spec = self.job.terms.ask(Mode::Exclusive)?;
+        let spec = self.job.lock_spec()?;
         self.check_schedule(spec.ttl.get())?;
         self.job.terms.client.require_jobs()?;
         let rest_of_hold = |kept: &Holder| self.rest_of_hold(kept);

@@ -128,9 +128,34 @@ async fn a_replica_that_need_not_acknowledge_is_a_risk() {
 #[tokio::test]
 async fn a_failover_timeout_that_outlasts_a_lease_is_a_risk() {
     let set = SentinelSet::of(1, 1);
-    for (millis, expected) in [("20000", Verdict::Risk), ("10000", Verdict::Good)] {
+    for (millis, expected) in [("31000", Verdict::Risk), ("30000", Verdict::Good)] {
         set.tell(&["SENTINEL", "SET", "main", "failover-timeout", millis]);
         assert_eq!(verdict_on("failover timeout", &set.url()).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_failure_detection_that_outlasts_a_lease_is_a_risk() {
+    let (set, cluster) = (SentinelSet::of(1, 1), RedisCluster::of(1, 0));
+    for (down_after, node_timeout, expected) in [
+        ("31000", "21000", Verdict::Risk),
+        ("30000", "15000", Verdict::Good),
+    ] {
+        set.tell(&[
+            "SENTINEL",
+            "SET",
+            "main",
+            "down-after-milliseconds",
+            down_after,
+        ]);
+        (cluster.server(0)).cli(&["CONFIG", "SET", "cluster-node-timeout", node_timeout]);
+        for url in [set.url(), cluster.url()] {
+            assert_eq!(
+                verdict_on("failure detection", &url).await,
+                expected,
+                "{url}"
+            );
+        }
     }
 }
 

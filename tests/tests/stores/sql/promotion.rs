@@ -12,7 +12,11 @@ use leasehold_testkit::{
     sim::dice::Dice,
 };
 use leasehold_tests::chaos::{Actors, Workload, now};
-use tokio::{runtime::Runtime, task::block_in_place, time::timeout};
+use tokio::{
+    runtime::Runtime,
+    task::block_in_place,
+    time::{Instant, timeout},
+};
 
 use super::{
     attempt, lock_and_release,
@@ -79,6 +83,12 @@ fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open() {
 #[ignore = "deep: it promotes standbys"]
 fn holders_restore_the_locks_that_the_standby_lacks() {
     on_each_deployment!(restore_lost_locks);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn the_url_sets_the_length_of_the_grace_period() {
+    on_each_deployment!(wait_for_a_long_period);
 }
 
 #[test]
@@ -160,6 +170,15 @@ async fn restore_lost_locks<S: Replicated>(mut servers: S) {
         guard.release().await.unwrap();
         assert!(lock_and_release(&rival, &name).await > token);
     }
+}
+
+async fn wait_for_a_long_period<S: Replicated>(mut servers: S) {
+    client_of(&mut servers).await;
+    let began = Instant::now();
+    let standby = servers.promote();
+    let client = connect_with_defaults(&format!("{standby}?grace=20s")).await;
+    lock_and_release(&client, "x").await;
+    assert!(began.elapsed() >= Duration::from_secs(20));
 }
 
 /// Runs actors through so many `faults`, each of which begins with a new standby.

@@ -165,9 +165,8 @@ impl<'a> Children<'a> {
             // It starts a session, which the leader of a process group cannot.
             command.arg("--by-hand").process_group(getpgrp().as_raw());
         }
-        let least = settings.default_ttl();
-        let ttl = ttl::of(job, crontab, least, time::now());
-        if job.run.holding.ttl.is_none() && ttl > least {
+        if job.run.holding.ttl.is_none() {
+            let ttl = ttl::of(job, crontab, settings.default_ttl(), time::now());
             command.arg(format!("--ttl={}ms", ttl.as_millis()));
         }
         let listener = call::prepare(&mut command, crontab, job, style == Some(Style::Job))?;

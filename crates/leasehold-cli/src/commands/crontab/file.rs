@@ -75,7 +75,7 @@ pub(super) struct Job {
     /// An unescaped `%` has ended the command.
     pub(super) is_cut: bool,
     /// Caches the longest TTL that its schedule tolerates.
-    pub(super) tolerated_ttl: OnceLock<Option<Duration>>,
+    pub(super) tolerated_ttl: OnceLock<Duration>,
 }
 
 /// An error or advice about one line.

@@ -144,7 +144,7 @@ impl Settings {
         self.variables == other.variables
     }
 
-    /// The TTL that the store gives a lock by default.
+    /// The least TTL that the store gives a job by default.
     pub(super) fn default_ttl(&self) -> Duration {
         match &*self.store() {
             "s3" | "gs" | "az" => BUCKET_TTL,

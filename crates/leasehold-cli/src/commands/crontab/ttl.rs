@@ -1,23 +1,15 @@
 //! The TTL of a line. A long one survives a failover of the store, but after a crash it blocks the
 //! next occurrence and the lines that share a lock, so their schedules limit it.
 
-use std::{
-    iter,
-    time::{Duration, SystemTime},
-};
-
-use leasehold::Cron;
+use std::time::{Duration, SystemTime};
 
 use super::file::{Crontab, Finding, Job};
 use crate::child::{OnLost, plan};
 
-/// Enough to meet the shortest gap between the minutes of an hour.
-const OCCURRENCES: usize = 32;
-
 /// A holder reconnects within this time after an outage.
 const RECONNECT: Duration = Duration::from_secs(2);
 
-/// The TTL of `job` at `now`, in a store whose own default is `least`.
+/// The TTL of `job` at `now`, in a store that gives a job at least `least`.
 pub(super) fn of(job: &Job, crontab: &Crontab, least: Duration, now: SystemTime) -> Duration {
     if let Some(ttl) = job.run.holding.ttl {
         return ttl;
@@ -28,8 +20,8 @@ pub(super) fn of(job: &Job, crontab: &Crontab, least: Duration, now: SystemTime)
     let shares_lock = |other: &&Job| other.run.also.iter().any(|it| job.run.also.contains(it));
     let partners = crontab.jobs.iter().filter(shares_lock);
     let limits = partners.chain([job]).flat_map(|it| {
-        let tolerated = it.tolerated_ttl.get_or_init(|| tolerated_by(&it.cron, now));
-        [it.run.holding.ttl, *tolerated]
+        let tolerated = it.tolerated_ttl.get_or_init(|| it.cron.tolerated_ttl(now));
+        [it.run.holding.ttl, Some(*tolerated)]
     });
     limits.flatten().min().unwrap_or(least).max(least)
 }
@@ -56,15 +48,4 @@ pub(super) fn survived_outage(job: &Job, ttl: Duration) -> Option<Duration> {
     let grace = plan::grace(job.run.holding.grace, ttl).unwrap_or(ttl);
     let outage = left.saturating_sub(grace + RECONNECT);
     Some(Duration::from_secs(outage.as_secs()))
-}
-
-/// The tolerated skew or half the deadline, whichever is less for any of the next occurrences.
-fn tolerated_by(cron: &Cron, now: SystemTime) -> Option<Duration> {
-    let first = cron.occurrence_of_call(now).ok();
-    let occurrences = iter::successors(first, |it| cron.next_after(it.at).ok());
-    let limits = occurrences.take(OCCURRENCES).map(|it| {
-        let deadline = it.deadline.duration_since(it.at).unwrap_or_default();
-        it.skew.min(deadline / 2)
-    });
-    limits.min()
 }

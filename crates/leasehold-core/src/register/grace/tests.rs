@@ -57,7 +57,7 @@ impl Row {
     /// Runs `command` in the grace period, for a guard with this `lease`.
     fn run(&mut self, command: Command, lease: Option<Reclaim>) -> Draft<u64> {
         let (commands, mut clocks) = ([command], at(HERE, 2));
-        let period = GracePeriod::new(Duration::ZERO, HERE);
+        let period = GracePeriod::new(GracePeriod::LENGTH, Duration::ZERO, HERE);
         clocks.moment.wall_micros = 9 * BASE;
         clocks.grace = period.at(HERE, &commands, |_, _| lease);
         let draft = NameCache::default().draft_above(BASE, self.0.clone(), &commands, clocks);
@@ -123,8 +123,8 @@ fn permits_of_an_earlier_epoch_are_never_evicted() {
     let mut row = Row::new(6, &[join(1, PERMIT)]);
     assert!(row.keeps(2, lease(PERMIT, 50)));
     assert_eq!(row.holders(), [2, 1].map(owner));
-    assert!(!row.keeps(3, lease(PERMIT, 50)));
-    assert_eq!(row.holders(), [2, 1].map(owner));
+    assert!(row.keeps(3, lease(PERMIT, 50)));
+    assert_eq!(row.holders(), [2, 3, 1].map(owner));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_repeated_release_leaves_one_minimum_hold_that_counts_from_the_grant() {
 
 #[test]
 fn a_reclaim_needs_the_period_and_a_lease_from_the_former_server() {
-    let period = GracePeriod::new(seconds(1), HERE.after(seconds(1)));
+    let period = GracePeriod::new(GracePeriod::LENGTH, seconds(1), HERE.after(seconds(1)));
     let reclaims = |now, confirmed| {
         let mut lease = lease(Mode::Exclusive, 8);
         lease.confirmed = HERE.after(seconds(confirmed));

@@ -168,6 +168,14 @@ impl<'a> Url<'a> {
         })
     }
 
+    /// Takes `grace`, the length of the grace period.
+    pub(crate) fn grace(&mut self) -> Result<Option<Duration>, Failure> {
+        let fits = |span: &Duration| *span <= Duration::from_secs(60);
+        self.parsed("grace", "a duration of up to a minute, or 0", |it| {
+            parse_seconds(it).ok().filter(fits)
+        })
+    }
+
     /// Takes `connect_timeout`. As in libpq, a bare number is seconds and zero sets nothing.
     pub(crate) fn connect_timeout(&mut self) -> Result<Option<Duration>, Failure> {
         let parse = |it: &str| {

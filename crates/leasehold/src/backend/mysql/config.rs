@@ -1,6 +1,8 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, panic::RefUnwindSafe, sync::Arc};
+use std::{fmt, panic::RefUnwindSafe, sync::Arc, time::Duration};
+
+use leasehold_core::register::GracePeriod;
 
 use super::{endpoint::Endpoint, jdbc, logins::Logins};
 use crate::backend::{
@@ -38,6 +40,7 @@ config! {
         warnings: Vec<Finding> = Vec::new(),
         logins: Arc<Logins> = Arc::default(),
         requires_semi_sync: bool = false,
+        grace: Duration = GracePeriod::LENGTH,
         prefix: String = String::new(),
         machine: Option<String> = None,
     }
@@ -46,8 +49,8 @@ config! {
 impl Config {
     /// The configuration that a URL describes: `mysql://[user[:password]@]HOST[:PORT]/DATABASE`.
     ///
-    /// Options behind a `?`: `prefix`, `semi_sync`, and those of the connection: `ssl-mode`,
-    /// `ssl-ca`, `ssl-cert`, `ssl-key`, `server-public-key-path`, `get-server-public-key`,
+    /// Options behind a `?`: `prefix`, `grace`, `semi_sync`, and those of the connection:
+    /// `ssl-mode`, `ssl-ca`, `ssl-cert`, `ssl-key`, `server-public-key-path`, `get-server-public-key`,
     /// `enable-cleartext-plugin` and `socket`.
     ///
     /// # Errors
@@ -63,6 +66,7 @@ impl Config {
             }
             let choices = [("prefer", false), ("require", true)];
             config.requires_semi_sync = url.choice("semi_sync", &choices)? == Some(true);
+            config.grace = url.grace()?.unwrap_or(config.grace);
             config.with_common(url)
         })
     }

@@ -14,6 +14,7 @@ use leasehold_core::{
 };
 
 use super::{
+    Config,
     failure::Error,
     link::{Link, Reply},
     schema::{self, RESTORE_GRACE},
@@ -184,8 +185,8 @@ impl Epoch {
         }
         // Without a jump, the table was new or emptied, and nobody expects it to have kept a lock.
         let age = stored.epoch().filter(|it| it.1 > 0).map(|_| stored.age);
-        self.latest
-            .observe(stored.base, age, link.config().clock.now());
+        let Config { grace, clock, .. } = link.config();
+        self.latest.observe(stored.base, age, *grace, clock.now());
         if self.base.fetch_max(stored.base, SeqCst) < stored.base && memory.is_known {
             link.recheck();
         }

@@ -1,6 +1,8 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, panic::RefUnwindSafe, sync::Arc};
+use std::{fmt, panic::RefUnwindSafe, sync::Arc, time::Duration};
+
+use leasehold_core::register::GracePeriod;
 
 use super::connection::{Server, environment};
 use crate::backend::{
@@ -41,6 +43,7 @@ config! {
         schema: String = Self::SCHEMA.into(),
         /// Nobody has chosen the schema, so the lock table may be in the other default one.
         is_schema_implied: bool = true,
+        grace: Duration = GracePeriod::LENGTH,
         prefix: String = String::new(),
         machine: Option<String> = None,
     }
@@ -57,7 +60,7 @@ impl Config {
     /// one that took over.
     ///
     /// What it leaves out is taken from the environment, as by `psql` (`PGPASSWORD`, `PGSSLMODE`,
-    /// `~/.pgpass` ...). Options behind a `?`: `prefix`, and those of the connection, such as
+    /// `~/.pgpass` ...). Options behind a `?`: `prefix`, `grace`, and those of the connection, such as
     /// `sslmode` and `sslrootcert`. The schema is the first of the option `leasehold_schema`, the
     /// variable `LEASEHOLD_SCHEMA` and the option `schema`, which Prisma uses too. Without any, or
     /// with only Prisma's `schema=public`, it is `leasehold`, unless `public` has the table already.
@@ -76,6 +79,7 @@ impl Config {
                 .iter()
                 .any(|it| it.0.ends_with("connect_timeout"));
             let mut config = Self::new(Server::from_url(url)?).with_common(url)?;
+            config.grace = url.grace()?.unwrap_or(config.grace);
             if !has_timeout
                 && !url.parts.is_jdbc()
                 && let Some(timeout) = environment::connect_timeout()

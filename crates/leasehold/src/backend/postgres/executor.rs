@@ -3,7 +3,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     mem,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use tokio::sync::oneshot;
@@ -170,6 +170,7 @@ impl Executor {
         }
         let may_be_stalled = mem::replace(&mut self.has_connected, true) || server.awaits_standbys;
         self.is_stalled = may_be_stalled && backlog::is_stalled(connection).await?;
+        (self.sequence.bounds.is_pooled).store(server.is_pooled, Relaxed);
         self.durability = server.durability;
         self.privileges = Some(server.privileges);
         self.exclusive_uses = server.is_exclusive.then_some(0);

@@ -27,6 +27,12 @@ const TOKENS: Check = Check::new(
     "after a failover that loses commits, fencing tokens rise only if the new server's clock is right",
     "permit pg_control_system, pg_current_wal_lsn and pg_walfile_name, if the server has them",
 );
+const POOLER: Check = Check::new(
+    "pooler",
+    "after a restart or a failover, PgBouncer keeps holders out for its server_login_retry, 15 s by \
+     default, which can outlast a short TTL or the grace period",
+    "set server_login_retry = 1",
+);
 const VERSION: Check = Check::new(
     "version",
     "end-of-life versions get no bug fixes",
@@ -89,6 +95,11 @@ pub(super) fn commits(fsync: bool, is_neon: bool) -> Finding {
 /// For a server on which a failover begins no epoch.
 pub(super) fn hidden_timeline() -> Finding {
     TOKENS.unknown("the server does not show its timeline")
+}
+
+/// A pooler tells its settings only to its own administrators.
+pub(super) fn pooler() -> Finding {
+    POOLER.unknown("a pooler does not show its server_login_retry")
 }
 
 /// Judges the `connected` receivers: each has a name, and is a physical standby or a logical one.

@@ -43,6 +43,8 @@ pub(super) struct Prepared {
     /// Both ends of the server's TCP connection are those of the client's, so no pooler can pass
     /// the session on.
     pub(super) is_exclusive: bool,
+    /// The login has announced another process than the one that answers.
+    pub(super) is_pooled: bool,
     /// `synchronous_standby_names` is set.
     pub(super) awaits_standbys: bool,
     /// The `synchronous_commit` for grants.
@@ -283,7 +285,8 @@ fn check_query(config: &Config, definition: &str) -> String {
          current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
          host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
          current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
-         host(inet_client_addr()), inet_client_port(), {IS_NEON}, {has_other_table}"
+         host(inet_client_addr()), inet_client_port(), {IS_NEON}, {has_other_table}, \
+         pg_backend_pid()"
     )
 }
 
@@ -347,6 +350,7 @@ fn prepared(connection: &Connection, definition: &Row, server: &Row) -> Prepared
     };
     Prepared {
         is_direct,
+        is_pooled: server.number(12).ok() != connection.process_id,
         is_exclusive: is_direct && (connection.ends).is_some_and(|it| address(8) == Some(it[0])),
         awaits_standbys: server.is(6),
         has_other_table: server.is(11),

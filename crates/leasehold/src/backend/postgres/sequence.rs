@@ -20,7 +20,6 @@ use std::{
 
 use leasehold_core::{
     Instant,
-    register::GracePeriod,
     store::tokens::{Epoch, Margins, Number},
 };
 
@@ -86,6 +85,8 @@ pub(super) struct Bounds {
     pub(super) epoch: LatestEpoch,
     /// The server does not show its timeline, so a failover begins no epoch.
     pub(super) lacks_timeline: AtomicBool,
+    /// The connection goes through a pooler.
+    pub(super) is_pooled: AtomicBool,
 }
 
 /// What a session knows of the server that it has caught up on.
@@ -264,8 +265,8 @@ impl Sequence {
         let is_new = rows.iter().any(|it| it.text(0) == "created");
         let age = row.number(6).ok().filter(|_| !is_new);
         let now = config.clock.now();
-        check_fresh(age, now - sent)?;
-        (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, now);
+        check_fresh(age, config.grace, now - sent)?;
+        (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, config.grace, now);
         let floor: i64 = row.number(2)?;
         // The server may have started from an old copy. A start in the future is a clock step.
         let started = row.number(5).ok().filter(|it: &i64| *it < floor);
@@ -416,9 +417,9 @@ fn in_epoch(schema: &str, expression: &str) -> String {
 
 /// Refuses a reply that `took` so long that the grace period of an epoch of this `age` may be over.
 /// Its holder would otherwise reclaim a lock that a rival has had meanwhile.
-fn check_fresh(age: Option<i64>, took: Duration) -> Result<(), Failure> {
-    let is_in_period = |age: u64| Duration::from_micros(age) < GracePeriod::LENGTH;
-    if took > GracePeriod::LENGTH && age.is_some_and(|it| is_in_period(it.unsigned_abs())) {
+fn check_fresh(age: Option<i64>, grace: Duration, took: Duration) -> Result<(), Failure> {
+    let is_in_period = |age: u64| Duration::from_micros(age) < grace;
+    if took > grace && age.is_some_and(|it| is_in_period(it.unsigned_abs())) {
         let message = "the server has failed over, and its reply came too late to tell when";
         return Err(Failure::unavailable(message));
     }
@@ -427,6 +428,8 @@ fn check_fresh(age: Option<i64>, took: Duration) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_core::register::GracePeriod;
+
     use super::*;
 
     #[test]
@@ -436,7 +439,10 @@ mod tests {
             clocks: Some((1000, now)),
             ..Sequence::default()
         };
-        sequence.bounds.epoch.observe(1, Some(0), now);
+        sequence
+            .bounds
+            .epoch
+            .observe(1, Some(0), GracePeriod::LENGTH, now);
         let later = now.after(GracePeriod::LENGTH * 2);
         assert_eq!(sequence.deadline(later, now), 0);
         assert!(sequence.deadline(later, later) > 1000);
@@ -445,13 +451,16 @@ mod tests {
     #[test]
     fn a_late_reply_begins_no_grace_period() {
         let (minute, second) = (Duration::from_secs(60), Duration::from_secs(1));
-        assert!(check_fresh(Some(100_000), minute).is_err_and(|it| it.is_transient()));
+        assert!(
+            check_fresh(Some(100_000), GracePeriod::LENGTH, minute)
+                .is_err_and(|it| it.is_transient())
+        );
         for (age, took) in [
             (Some(100_000), second),
             (Some(3_000_000), minute),
             (None, minute),
         ] {
-            check_fresh(age, took).unwrap();
+            check_fresh(age, GracePeriod::LENGTH, took).unwrap();
         }
     }
 }

@@ -37,6 +37,10 @@ use crate::backend::{
 /// How often a request is repeated after it was rolled back in favour of another.
 const RETRIES: u32 = 8;
 
+/// The default TTL behind a pooler. After any restart of the server, PgBouncer may refuse all queries
+/// for its `server_login_retry`, which is 15 s by default.
+const POOLED_TTL: Duration = Duration::from_secs(60);
+
 /// How many names a page has.
 const PAGE: usize = 256;
 
@@ -64,6 +68,10 @@ impl Table {
             bounds,
             hints,
         }
+    }
+
+    fn is_pooled(&self) -> bool {
+        self.bounds.is_pooled.load(Ordering::Relaxed)
     }
 
     /// Executes what `operation` makes of the value that begins every row of the answer.
@@ -203,6 +211,7 @@ impl Register for Table {
             can_forget_holds: true,
             notifies: true,
             has_cheap_reads: true,
+            failover_ttl: self.is_pooled().then_some(POOLED_TTL),
             ..Properties::new("postgres")
         }
     }
@@ -331,6 +340,7 @@ impl Register for Table {
         if self.bounds.lacks_timeline.load(Ordering::Relaxed) {
             findings.push(health::hidden_timeline());
         }
+        findings.extend(self.is_pooled().then(health::pooler));
         findings.extend(self.config.server(0).security.findings);
         findings.extend(hosts::diagnose(&self.config).await);
         Ok(findings)

@@ -13,7 +13,6 @@ use super::{
 use crate::backend::{
     Failure, Name,
     common::{
-        duration::parse_seconds,
         password::{self, Password},
         setters::{config, setters},
         tls::Tls,
@@ -29,8 +28,6 @@ const SCHEMES: &str = "redis rediss redis-sentinel rediss-sentinel redis-cluster
 const IGNORED: &str = "client_name decode_responses dial_timeout encoding family \
     health_check_interval max_connections max_retries pool_size read_timeout retry_on_timeout \
     socket_keepalive socket_timeout timeout write_timeout ssl=false";
-
-const LONGEST_GRACE: Duration = Duration::from_secs(60);
 
 config! {
     /// Where a Redis or Valkey server is and how to talk to it.
@@ -114,8 +111,7 @@ impl Config {
             config.tls = Tls::from_url(url)?;
             let replicas = url.parsed("replicas", "off, prefer:N or require:N", replicas)?;
             config.replicas = replicas.unwrap_or(Replicas::Off);
-            let grace = url.parsed("grace", "a duration of up to a minute, or 0", grace)?;
-            config.grace = grace.unwrap_or(config.grace);
+            config.grace = url.grace()?.unwrap_or(config.grace);
             let versions = [("2", Protocol::Resp2), ("3", Protocol::Resp3)];
             config.protocol = url
                 .choice("resp protocol", &versions)?
@@ -259,10 +255,6 @@ impl Config {
             ..self.clone()
         }
     }
-}
-
-fn grace(text: &str) -> Option<Duration> {
-    parse_seconds(text).ok().filter(|it| *it <= LONGEST_GRACE)
 }
 
 fn replicas(text: &str) -> Option<Replicas> {

@@ -9,6 +9,7 @@ use redis::Value;
 use super::{
     replication::Replicas,
     reply::{entry, field},
+    topology::Topology,
 };
 use crate::backend::{
     common::duration::rounded,
@@ -74,6 +75,11 @@ const FAILOVER_TIMEOUT: Check = Check::new(
     "failover timeout",
     "if a promotion hangs, nothing is acquired or renewed until the Sentinels abort it",
     "set failover-timeout to at most a third of the shortest TTL, or use longer TTLs",
+);
+const FAILURE_DETECTION: Check = Check::new(
+    "failure detection",
+    "if a primary crashes, locks can expire before a replica takes over",
+    "lower down-after-milliseconds or cluster-node-timeout, or use longer TTLs",
 );
 pub(super) const SLOTS: Check = Check::new(
     "slots",
@@ -241,12 +247,33 @@ pub(super) fn sentinels(count: usize) -> Finding {
     SENTINELS.found(verdict(count < 3, Verdict::Risk), count.to_string())
 }
 
-/// Judges it by the default TTL. Of the two thirds that are left when a renewal is due, reconnecting
-/// and the grace period of `run` take a part.
 pub(super) fn failover_timeout(timeout: Duration) -> Finding {
-    let shortest = timeout * 3;
-    let seen = format!("{timeout:?}: locks with a TTL below {shortest:?} can be lost");
-    FAILOVER_TIMEOUT.found(verdict(shortest > Ttl::DEFAULT.get(), Verdict::Risk), seen)
+    outage(&FAILOVER_TIMEOUT, &format!("{timeout:?}"), timeout)
+}
+
+pub(super) fn down_after(timeout: Duration) -> Finding {
+    let seen = format!("down-after-milliseconds is {timeout:?}");
+    outage(&FAILURE_DETECTION, &seen, timeout)
+}
+
+/// Judges the reply to `CONFIG GET cluster-node-timeout`.
+pub(super) fn node_timeout(reply: &Value) -> Finding {
+    let Some(Ok(millis)) = entry(reply, "cluster-node-timeout").map(str::parse) else {
+        return FAILURE_DETECTION.unknown("CONFIG GET cluster-node-timeout is denied");
+    };
+    let timeout = Duration::from_millis(millis);
+    let seen = format!("cluster-node-timeout is {timeout:?}");
+    // The timeout counts from a ping, which is sent up to half of it after the crash.
+    outage(&FAILURE_DETECTION, &seen, timeout * 3 / 2)
+}
+
+/// Judges an outage by the default TTL. Of the two thirds that are left when a renewal is due,
+/// reconnecting and stopping the command of `run` take a part.
+fn outage(check: &Check, seen: &str, length: Duration) -> Finding {
+    let shortest = length * 3;
+    let seen = format!("{seen}: locks with a TTL below {shortest:?} can be lost");
+    let is_risk = shortest > Topology::FAILOVER_TTL;
+    check.found(verdict(is_risk, Verdict::Risk), seen)
 }
 
 pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {

@@ -11,7 +11,7 @@ use super::{
     failure,
     findings::{
         PARTITION, REPLICA_CLOCK, ROLE, SHARD, SLOTS, clock, disk, eviction, grace, memory,
-        persistence, replica_clock, replicas, verdict, version,
+        node_timeout, persistence, replica_clock, replicas, verdict, version,
     },
     reply::{array, number, string},
     sentinel::Watch,
@@ -58,6 +58,12 @@ impl Redis {
         if let Some(count) = self.servers.slots_of_nobody() {
             let verdict = verdict(count > 0, Verdict::Danger);
             findings.push(SLOTS.found(verdict, format!("{count} slots without a primary")));
+            if let Some(connection) = connections.first() {
+                let mut question = redis::cmd("CONFIG");
+                question.arg("GET").arg("cluster-node-timeout");
+                let reply = connection.ask(&question).await;
+                findings.push(node_timeout(&reply.unwrap_or(Value::Nil)));
+            }
         }
         for (connection, task) in connections.iter().zip(tasks) {
             for finding in task.await.map_err(|_| Failure::panicked())?? {

@@ -148,7 +148,7 @@ impl Backend for Redis {
         capabilities.notes = true;
         capabilities.release_requests = true;
         capabilities.networked = true;
-        capabilities
+        capabilities.with_failover_ttl(self.config.topology.failover_ttl())
     }
 
     fn attach(&self, client: ClientHandle) -> Attachment {

@@ -51,6 +51,7 @@ struct Found {
     watchers: usize,
     /// The id of the primary's process, if that one knows it.
     run: Option<String>,
+    down_after: Option<Duration>,
     failover_timeout: Option<Duration>,
 }
 
@@ -111,6 +112,8 @@ impl Watch {
         let conflict = conflict(&found, 0).map(|it| findings::GROUP.danger(it));
         let mut all = vec![findings::sentinels(watchers)];
         all.push(findings::listed_sentinels(self.sentinels.len(), watchers));
+        let down_after = found.iter().filter_map(|it| it.down_after).max();
+        all.extend(down_after.map(findings::down_after));
         all.extend(timeout.map(findings::failover_timeout));
         all.extend(conflict);
         all
@@ -378,6 +381,7 @@ impl Sentinel {
     fn read(&self, reply: Value) -> Result<Found, Failure> {
         let odd = || failure::garbage("SENTINEL MASTER");
         let fields: HashMap<String, String> = redis::from_redis_value(reply).map_err(|_| odd())?;
+        let millis = |name| fields.get(name)?.parse().ok().map(Duration::from_millis);
         let read = || {
             let (host, port) = (fields.get("ip")?, fields.get("port")?.parse().ok()?);
             Some(Found {
@@ -391,10 +395,8 @@ impl Sentinel {
                 address: self.config.address.with_host(host, port),
                 watchers: fields.get("num-other-sentinels")?.parse::<usize>().ok()? + 1,
                 run: fields.get("runid").filter(|it| !it.is_empty()).cloned(),
-                failover_timeout: fields
-                    .get("failover-timeout")
-                    .and_then(|it| it.parse().ok())
-                    .map(Duration::from_millis),
+                down_after: millis("down-after-milliseconds"),
+                failover_timeout: millis("failover-timeout"),
             })
         };
         read().ok_or_else(odd)
@@ -446,6 +448,7 @@ mod tests {
             address: Address::Unix("/".into()).with_port(port),
             watchers: 3,
             run: Some(port.to_string()),
+            down_after: None,
             failover_timeout: None,
         });
         assert_eq!(conflict(&found, 5), None);

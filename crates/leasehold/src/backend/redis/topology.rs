@@ -1,6 +1,6 @@
 //! Where a server listens, and who knows which server it is.
 
-use std::{fmt, path::PathBuf, sync::atomic::AtomicU16};
+use std::{fmt, path::PathBuf, sync::atomic::AtomicU16, time::Duration};
 
 use crate::backend::common::password::Password;
 
@@ -40,6 +40,16 @@ pub(super) struct Sentinels {
     pub(super) service: String,
     pub(super) username: Option<String>,
     pub(super) password: Option<Password>,
+}
+
+impl Topology {
+    /// The default TTL where a replica takes over. By default, Sentinel waits 30 s before it replaces
+    /// a primary, and a cluster 15 s.
+    pub(super) const FAILOVER_TTL: Duration = Duration::from_secs(90);
+
+    pub(super) fn failover_ttl(&self) -> Option<Duration> {
+        matches!(self, Self::Sentinel(_) | Self::Cluster(_)).then_some(Self::FAILOVER_TTL)
+    }
 }
 
 impl Address {

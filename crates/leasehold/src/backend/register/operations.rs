@@ -40,6 +40,7 @@ impl<R: Register> Backend for RegisterStore<R> {
             watch_every_ms: pace.watch_every_ms,
             ..Capabilities::new(self.shared.properties.name)
         }
+        .with_failover_ttl(self.shared.properties.failover_ttl)
     }
 
     fn attach(&self, client: ClientHandle) -> Attachment {

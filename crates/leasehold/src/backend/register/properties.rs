@@ -36,6 +36,8 @@ pub struct Properties {
     pub max_in_flight: usize,
     /// How often clients ask for something, where each request has its price.
     pub pace: Pace,
+    /// Replaces the TTL of the pace, if a failover outlasts that.
+    pub(crate) failover_ttl: Option<Duration>,
 }
 
 impl Properties {
@@ -54,6 +56,7 @@ impl Properties {
             max_value_bytes: 4 << 20,
             max_in_flight: 1 << 20,
             pace: Pace::default(),
+            failover_ttl: None,
         }
     }
 }

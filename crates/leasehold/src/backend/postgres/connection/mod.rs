@@ -53,6 +53,8 @@ pub(crate) struct Connection {
     /// The local and the remote address; `None` for a Unix socket.
     pub(super) ends: Option<[SocketAddr; 2]>,
     pub(super) port: u16,
+    /// As announced at the login. A pooler makes one up.
+    pub(super) process_id: Option<i32>,
     pub(super) timeout: Duration,
     /// Queries have no timeout, because a session replaces the connection if it goes silent.
     pub(super) is_supervised: bool,
@@ -118,20 +120,21 @@ impl Connection {
             opened.map_err(|it| activity.excuse(&password, it))
         };
         let login = config.clock.within(config.connect_timeout, Box::pin(login));
-        let (client, driver, ends) = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;
-        failure::check_engine(|name| driver.parameter(name))?;
+        let login = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;
+        failure::check_engine(|name| login.driver.parameter(name))?;
         Ok(Self {
-            client: Arc::new(client),
+            client: Arc::new(login.client),
             pending: None,
             deferred: String::new(),
             is_supervised: false,
             io: Io {
-                driver,
+                driver: login.driver,
                 notifications: VecDeque::new(),
                 is_unconfirmed: false,
             },
             comment: format!("{LABEL}{id:x} */"),
-            ends,
+            ends: login.ends,
+            process_id: login.process_id,
             port: server.port,
             timeout: config.call_timeout,
             user: LoginUser {

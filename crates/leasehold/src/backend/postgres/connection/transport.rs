@@ -5,11 +5,8 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    task::{Context, Poll},
+    sync::Arc,
+    task::{Context, Poll, ready},
 };
 
 use ring::digest;
@@ -32,6 +29,7 @@ use crate::{
         postgres::failure::Error,
     },
     error::ErrorKind,
+    sync::Mutex,
 };
 
 /// The half of a connection that does the I/O.
@@ -40,7 +38,14 @@ pub(super) type Driver = tokio_postgres::Connection<Empty, Stream>;
 /// The local and the remote address of a TCP connection; `None` for a Unix socket.
 pub(super) type Ends = Option<[SocketAddr; 2]>;
 
-type Login = (Client, Driver, Ends);
+/// A connection that is ready for queries.
+pub(super) struct Login {
+    pub(super) client: Client,
+    pub(super) driver: Driver,
+    pub(super) ends: Ends,
+    /// What the server has announced as the id of this connection's process.
+    pub(super) process_id: Option<i32>,
+}
 
 /// Its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
@@ -116,24 +121,37 @@ impl Attempt<'_> {
         if let Some(options) = &server.options {
             config.options(options);
         }
-        let is_logged_in = Arc::<AtomicBool>::default();
+        let greeting = Arc::new(Mutex::new(Some(Vec::new())));
         let may_reveal = server.security.allows_cleartext || server.is_socket();
         let stream = Stream {
             withheld: (!may_reveal).then(|| cleartext_message(self.password)),
             socket: Graceful::new(socket),
             end_point,
-            is_logged_in: Arc::clone(&is_logged_in),
+            greeting: Arc::clone(&greeting),
         };
         match config.connect_raw(tokio::io::empty(), stream).await {
-            Ok((client, driver)) => {
-                is_logged_in.store(true, Relaxed);
-                Ok((client, driver, ends))
-            }
+            Ok((client, driver)) => Ok(Login {
+                client,
+                driver,
+                ends,
+                process_id: greeting.lock().take().and_then(|it| process_id(&it)),
+            }),
             Err(error) => Err(match tls::refusal(&error) {
                 Some(refusal) => refusal.into(),
                 None => Error::new(error, Sent::No),
             }),
         }
+    }
+}
+
+/// The process id in the `BackendKeyData` among these `messages`. The driver keeps it to itself.
+fn process_id(mut messages: &[u8]) -> Option<i32> {
+    loop {
+        let (&[tag, length @ ..], body) = messages.split_first_chunk::<5>()?;
+        if tag == b'K' {
+            return body.first_chunk().copied().map(i32::from_be_bytes);
+        }
+        messages = body.get(u32::from_be_bytes(length).checked_sub(4)? as usize..)?;
     }
 }
 
@@ -232,13 +250,14 @@ pub(super) struct Stream {
     end_point: Option<Vec<u8>>,
     /// A message that is never sent. The driver has no setting that refuses a kind of login.
     withheld: Option<Vec<u8>>,
-    is_logged_in: Arc<AtomicBool>,
+    /// What the server has sent during the login; `None` once that has succeeded.
+    greeting: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
         // During the login it would be a protocol violation.
-        if self.is_logged_in.load(Relaxed) {
+        if self.greeting.lock().is_none() {
             self.socket.set_quit_message(&TERMINATE);
         }
     }
@@ -267,7 +286,12 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        if let Some(greeting) = &mut *self.greeting.lock() {
+            greeting.extend(&buffer.filled()[before..]);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -104,7 +104,7 @@ impl Sql {
             self.0.cells.0.lock().unwrap(),
         );
         cells.values = values;
-        let period = GracePeriod::new(Duration::ZERO, clock.now());
+        let period = GracePeriod::new(GracePeriod::LENGTH, Duration::ZERO, clock.now());
         *self.0.epoch.lock().unwrap() = (clock.wall_micros(), Some(period));
         (self.0.listeners.lock().unwrap().values()).for_each(Listener::reconnected);
     }

@@ -38,7 +38,7 @@ public final class LeaseholdLock {
     return with("wait", wait);
   }
 
-  /** Sets how long the lock outlives a holder that crashed. The default is 30 s. */
+  /** Sets how long the lock outlives a holder that crashed. The default is usually 30 s. */
   public LeaseholdLock withTtl(Duration ttl) {
     return with("ttl", ttl);
   }

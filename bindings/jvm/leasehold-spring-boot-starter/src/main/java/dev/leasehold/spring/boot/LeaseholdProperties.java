@@ -20,8 +20,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param username User of the store, unless the URL has one before its "@".
  * @param password Password of the store. It replaces the one in the URL.
  * @param passwordFile File that has the password. It is read for each new connection.
- * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s, or 60 s in
- *     a bucket.
+ * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s on most
+ *     stores.
  * @param defaultWait How long to wait for a lock or for an unavailable store. The default is about
  *     30 s, or the TTL if that is longer.
  * @param defaultLabel Label that identifies this application's locks in the CLI and the dashboard.
