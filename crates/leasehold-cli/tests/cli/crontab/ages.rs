@@ -1,10 +1,15 @@
 //! A line that has never run passes the check until its first deadline, however often it is copied.
 
-use leasehold_testkit::{on_deployments, servers::RedisServer};
+use std::process::Command;
+
+use leasehold_testkit::{
+    on_deployments,
+    servers::{RedisServer, require},
+};
 use serde_json::json;
 
 use super::{ask, command, deploy, job, minutes_ago, write};
-use crate::kit::{Running, Store, wait_until};
+use crate::kit::{Running, Store, finish, wait_until};
 
 fn check(store: &Store) -> i32 {
     ask(store, "jobs --check --crontab").code()
@@ -103,4 +108,37 @@ fn the_runner_stores_the_age_of_a_line_that_is_added_and_under_cron_that_of_a_ne
     wait_until("the file is loaded", || has_age("backup"));
     write(store, &job("added", &minutes_ago(180), "true"));
     wait_until("the file is reloaded", || has_age("added"));
+}
+
+/// A store that was down or emptied in the file's first minute gets the age within an hour.
+#[test]
+#[ignore = "deep: needs faketime"]
+fn under_cron_the_runner_stores_the_age_of_an_old_file_at_the_full_hour() {
+    let store = &Store::new();
+    deploy(store, &backup(), 72);
+    for (minute, expected) in [(59, false), (0, true), (1, false)] {
+        let ahead = (minute * 60 + 3605 - super::seconds() % 3600) % 3600;
+        let mut runner = Command::new(require("faketime"));
+        runner.args(["-m", "--exclude-monotonic", "-f", &format!("+{ahead}")]);
+        runner.args([
+            env!("CARGO_BIN_EXE_leasehold"),
+            "crontab",
+            "run",
+            "--once",
+            super::FILE,
+        ]);
+        runner.current_dir(store.path()).env("HOME", store.path());
+        let said = finish(runner.env("NO_FAKE_STAT", "1"));
+        assert_eq!(said.code(), 0, "{said:?}");
+        // A copy is new, unless the store has the age of the original.
+        deploy(store, &backup(), 0);
+        let listing = ask(store, "jobs --json --crontab").json();
+        assert_eq!(
+            listing["missing"] == json!(["backup"]),
+            expected,
+            "{minute}"
+        );
+        store.ask(["jobs", "--forget", "backup"]);
+        deploy(store, &backup(), 72);
+    }
 }
