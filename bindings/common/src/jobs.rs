@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use leasehold::{JobRecord, JobRun};
+use leasehold::{JobHistoryEntry, JobMiss, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use crate::{
@@ -22,6 +22,16 @@ impl Client {
         })
     }
 
+    /// Reports the last runs and misses of the job `name`.
+    pub fn job_history(&self, name: String) -> Call {
+        let language = self.language;
+        self.call(move |it| async move {
+            let history = it.lazy.get().await?.job_history(&name).await?;
+            let history: Value = history.iter().map(|it| entry(language, it)).collect();
+            Ok(Output::Text(history.to_string()))
+        })
+    }
+
     /// Reports whether the job `name` has a record, and is healthy.
     pub fn is_job_healthy(&self, name: String) -> Call {
         self.call(move |it| async move {
@@ -33,19 +43,7 @@ impl Client {
 }
 
 fn record(language: Language, job: &JobRecord) -> Value {
-    let time = |at: SystemTime| language.number(at.duration_since(UNIX_EPOCH).unwrap_or_default());
-    let run = |run: &JobRun| {
-        json!({
-            "outcome": run.outcome.as_str(),
-            "status": run.status,
-            "host": run.host,
-            "pid": run.pid,
-            language.spell("started_at"): time(run.started_at),
-            "duration": run.duration.map(|it| language.number(it)),
-            language.spell("fencing_token"): run.fencing_token.get(),
-            "manual": run.manual,
-        })
-    };
+    let run = |it| run(language, it);
     json!({
         "name": job.name,
         "period": language.number(job.period),
@@ -53,10 +51,39 @@ fn record(language: Language, job: &JobRecord) -> Value {
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),
-        language.spell("last_miss"): job.last_miss.map(|it| json!({ "count": it.count, "last": time(it.last) })),
-        language.spell("due_at"): time(job.due_at),
+        language.spell("last_miss"): job.last_miss.map(|it| miss(language, it)),
+        language.spell("due_at"): time(language, job.due_at),
         language.spell("last_run"): run(&job.last_run),
         language.spell("last_success"): job.last_success.as_ref().map(run),
         language.spell("last_failure"): job.last_failure.as_ref().map(run),
     })
+}
+
+fn entry(language: Language, entry: &JobHistoryEntry) -> Value {
+    json!({
+        language.spell("due_at"): entry.due_at.map(|it| time(language, it)),
+        "run": entry.run.as_ref().map(|it| run(language, it)),
+        "miss": entry.miss.map(|it| miss(language, it)),
+    })
+}
+
+fn run(language: Language, run: &JobRun) -> Value {
+    json!({
+        "outcome": run.outcome.as_str(),
+        "status": run.status,
+        "host": run.host,
+        "pid": run.pid,
+        language.spell("started_at"): time(language, run.started_at),
+        "duration": run.duration.map(|it| language.number(it)),
+        language.spell("fencing_token"): run.fencing_token.get(),
+        "manual": run.manual,
+    })
+}
+
+fn miss(language: Language, miss: JobMiss) -> Value {
+    json!({ "count": miss.count, "last": time(language, miss.last) })
+}
+
+fn time(language: Language, at: SystemTime) -> Value {
+    json!(language.number(at.duration_since(UNIX_EPOCH).unwrap_or_default()))
 }

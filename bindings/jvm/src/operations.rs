@@ -112,6 +112,7 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
         ["inspect", name] => client.inspect(name.into()),
         ["list", prefix] => client.list(prefix.into()),
         ["jobs", prefix] => client.jobs(prefix.into()),
+        ["jobHistory", name] => client.job_history(name.into()),
         ["isJobHealthy", name] => client.is_job_healthy(name.into()),
         ["forceRelease", name, owner] => client.force_release(name.into(), owner.into()),
         ["leader", name] => client.leader(name.into()),

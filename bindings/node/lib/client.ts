@@ -4,7 +4,7 @@ import { dispatcher } from './dispatcher'
 import { environment, ready } from './environment'
 import { translated } from './errors'
 import { Guard } from './guard'
-import { type JobRecord, parseRecords } from './jobs'
+import { type JobHistoryEntry, type JobRecord, parseRecords } from './jobs'
 import { defaults, Job, Lock } from './lock'
 import type * as native from './native'
 import { servePasswords } from './passwords'
@@ -91,6 +91,12 @@ export class Client implements AsyncDisposable {
   async jobs(prefix = '', options?: Abortable, ...extra: never[]): Promise<JobRecord[]> {
     const signal = signalOf(options, extra)
     return parseRecords(await settle(ready(this.#native).jobs(text(prefix, 'the prefix')), signal))
+  }
+
+  /** Reports the last twenty recorded runs of a job and the misses between them, newest first. */
+  async jobHistory(name: string, options?: Abortable, ...extra: never[]): Promise<JobHistoryEntry[]> {
+    const signal = signalOf(options, extra)
+    return parseRecords(await settle(ready(this.#native).jobHistory(lockName(name)), signal))
   }
 
   /** Reports whether the job `name` has a record and is healthy. Unlike `jobs`, it scans nothing. */

@@ -41,9 +41,17 @@ export interface JobRecord {
   healthy: boolean
 }
 
+/** An entry of a job's history. It has either a `run` or a `miss`. */
+export interface JobHistoryEntry {
+  /** The occurrence of a `cron` job's scheduled run, or the first that was missed. */
+  dueAt: Date | null
+  run: JobRun | null
+  miss: JobMiss | null
+}
+
 /** @internal */
-export function parseRecords(json: string): JobRecord[] {
+export function parseRecords<T extends JobRecord | JobHistoryEntry>(json: string): T[] {
   return JSON.parse(json, (key, value) =>
-    ['startedAt', 'dueAt', 'last'].includes(key) ? new Date(Math.round(value)) : value,
+    ['startedAt', 'dueAt', 'last'].includes(key) && value !== null ? new Date(Math.round(value)) : value,
   )
 }

@@ -63,6 +63,7 @@ export interface Client {
   renew(lease: string, options: string): Call<string>
   release(lease: string): Call<null>
   jobs(prefix: string): Call<string>
+  jobHistory(name: string): Call<string>
   isJobHealthy(name: string): Call<string>
   list(prefix: string): Call<string>
   forceRelease(name: string, owner: string): Call<string>

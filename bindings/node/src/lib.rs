@@ -229,6 +229,11 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
+    pub fn job_history(&self, name: String) -> Key {
+        self.1.add(self.0.job_history(name))
+    }
+
+    #[napi(catch_unwind)]
     pub fn is_job_healthy(&self, name: String) -> Key {
         self.1.add(self.0.is_job_healthy(name))
     }

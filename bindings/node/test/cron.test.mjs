@@ -30,8 +30,12 @@ test('a record reports missed occurrences', async (locks) => {
   const oldRun = { shared: true, label: `job1,succeeded,token=1,${plan}` }
   await (await locks.lock('leasehold-job.job', oldRun).acquire()).intoLease()
   await locks.cron('job', hourly, { timezone: 'UTC', record: true }).run(() => {})
-  const [{ missed, lastMiss }] = await locks.jobs()
+  const [{ missed, lastMiss, lastRun }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [true, { count: 2, last: new Date(at.getTime() - HOUR) }])
+  assert.deepEqual((await locks.jobHistory('job')).slice(0, 2), [
+    { dueAt: at, run: lastRun, miss: null },
+    { dueAt: new Date(at.getTime() - 2 * HOUR), run: null, miss: lastMiss },
+  ])
   await locks.cron('other', hourly, { timezone: 'UTC', record: true }).run(() => {})
   const verdicts = (await locks.jobs()).map((it) => it.healthy)
   assert.deepEqual(verdicts, [false, true])

@@ -20,6 +20,9 @@ test('a failure and its retry are recorded only on request', async (locks) => {
   assert.deepEqual(second.lastFailure, first.lastRun)
   assert.equal(second.dueAt.getTime() - second.lastRun.startedAt.getTime(), 3_600_000)
   assert.deepEqual(await locks.jobs('other'), [])
+  const history = [second.lastRun, first.lastRun].map((run) => ({ dueAt: null, run, miss: null }))
+  assert.deepEqual(await locks.jobHistory('job'), history)
+  assert.deepEqual(await locks.jobHistory('unrecorded'), [])
 })
 
 test('a record has its verdicts and the allowance for a late run', unixOnly, async (locks) => {

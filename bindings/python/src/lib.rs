@@ -175,6 +175,10 @@ impl Client {
         New(Call(self.0.jobs(prefix)))
     }
 
+    fn job_history(&self, name: String) -> New<Call> {
+        New(Call(self.0.job_history(name)))
+    }
+
     fn is_job_healthy(&self, name: String) -> New<Call> {
         New(Call(self.0.is_job_healthy(name)))
     }

@@ -86,7 +86,7 @@ class Cron(Case):
         _, at = daily(0)
         expression, start = f"{at.minute} * * * *", int(at.timestamp() - 3 * 3600) * 1000
         plan = f"token=1,start={start},elapsed=0,period=3600000,cron={expression} UTC"
-        # The entry of a run three hours ago, which the next run removes.
+        # The entry of a run three hours ago.
         old = self.locks.lock("leasehold-job.job", shared=True, label=f"job1,succeeded,{plan}")
         old.acquire().into_lease()
         self.locks.cron("job", expression, timezone="UTC", record=True).run(occurrence)
@@ -95,6 +95,21 @@ class Cron(Case):
         self.assertEqual((record.missed, record.last_miss), (True, miss))
         self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
         self.assertFalse(self.locks.is_job_healthy("job"))
+        self.assertEqual(
+            self.locks.job_history("job")[:2],
+            [
+                leasehold.JobHistoryEntry(at, record.last_run, None),
+                leasehold.JobHistoryEntry(at - timedelta(hours=2), None, miss),
+            ],
+        )
+
+    def test_the_history_has_the_last_twenty_runs(self) -> None:
+        job = self.locks.once_per("job", "1h", record=True)
+        tokens = [job.run_now(lambda: leasehold.current_guard().fencing_token) for _ in range(22)]
+        history = asyncio.run(self.locks.job_history_async("job"))
+        self.assertEqual([it.run and it.run.fencing_token for it in history], tokens[:1:-1])
+        self.assertEqual({(it.due_at, it.miss) for it in history}, {(None, None)})
+        self.assertEqual(self.locks.job_history("other"), [])
 
     def test_a_run_of_unknown_outcome_is_started_and_no_failure(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::{Holder, HolderKind, JobOutcome, JobPause, JobRecord, JobRun};
+use leasehold::{Holder, HolderKind, JobMiss, JobOutcome, JobPause, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use crate::{
@@ -256,6 +256,10 @@ pub(crate) fn run_object(run: &JobRun) -> Value {
     })
 }
 
+pub(crate) fn miss_object(miss: JobMiss) -> Value {
+    json!({ "count": miss.count, "last": Wall::from(miss.last).to_string() })
+}
+
 pub(crate) fn object(job: &JobRecord) -> Value {
     json!({
         "name": job.name,
@@ -268,7 +272,7 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),
-        "last_miss": job.last_miss.map(|it| json!({ "count": it.count, "last": Wall::from(it.last).to_string() })),
+        "last_miss": job.last_miss.map(miss_object),
         "last_skip": job.last_skip.map(|it| Wall::from(it).to_string()),
         "pause": job.pause.as_ref().map(pause_object),
         "conflicting_schedules": job.conflicting_schedules,

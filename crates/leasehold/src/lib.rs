@@ -139,8 +139,8 @@ pub use jobs::PauseChange;
 #[cfg(feature = "cron")]
 pub use jobs::{Cron, Occurrence, StoreAccess};
 pub use jobs::{
-    JobCall, JobGuard, JobMiss, JobOutcome, JobPause, JobRecord, JobRun, JobSkip, OncePer,
-    Overview, SkipReason,
+    JobCall, JobGuard, JobHistoryEntry, JobMiss, JobOutcome, JobPause, JobRecord, JobRun, JobSkip,
+    OncePer, Overview, SkipReason,
 };
 pub use lazy::LazyClient;
 pub use lease::Lease;

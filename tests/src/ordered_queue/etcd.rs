@@ -102,6 +102,7 @@ impl Transport for Link {
         }
         let ids = ids.to_vec();
         let request = move |state: &mut State| {
+            state.leases_read += ids.len();
             let leases = ids.iter().map(|&id| state.lease(id));
             let leases = leases.map(|it| it.map_or((0, -1), |it| (seconds(it.0), seconds(it.1))));
             Vec::from_iter(leases.map(|(granted, ttl)| TimeToLiveResponse { ttl, granted }))

@@ -70,6 +70,8 @@ pub struct State {
     /// Caches the first expiry in each name's queue, which all of its watches wait for.
     expiries: BTreeMap<String, Option<Instant>>,
     keys_read: Cell<u32>,
+    /// How many times a client has asked for the remaining time of a lease.
+    pub leases_read: usize,
     ledger: Ledger,
 }
 
@@ -106,6 +108,7 @@ impl Server {
             watches: BTreeMap::new(),
             expiries: BTreeMap::new(),
             keys_read: Cell::new(0),
+            leases_read: 0,
             ledger: Ledger::default(),
         };
         Self {

@@ -20,6 +20,7 @@ mod endings;
 mod expiry;
 mod failures;
 mod fleet;
+mod history;
 mod misses;
 mod obstacles;
 mod outages;

@@ -229,7 +229,11 @@ async fn repeated_crashes_keep_the_last_success_and_few_entries_until_all_expire
         assert_eq!(record.last_run.outcome, JobOutcome::Running);
         assert_eq!(record.has_failed(), run > 1);
         assert_eq!(record.last_success.as_ref(), Some(&success));
-        assert!(fleet.entries().await <= 4);
+        assert_eq!(
+            fleet.entries().await,
+            run as usize + 2,
+            "the runs and a heartbeat"
+        );
         link.block(Some(""));
     }
     sleep(HOUR * 24 * 365).await;

@@ -12,7 +12,7 @@ from ._decorator import Job, current_guard
 from ._election import Election
 from ._errors import Busy, Error, Invalid, Lost, Unavailable
 from ._guard import Guard
-from ._jobs import JobMiss, JobRecord, JobRun
+from ._jobs import JobHistoryEntry, JobMiss, JobRecord, JobRun
 from ._lock import Lock
 from ._native import VERSION as __version__
 from ._types import Duration, Event, Holder, Leader, Status
@@ -28,6 +28,7 @@ __all__ = [
     "Holder",
     "Invalid",
     "Job",
+    "JobHistoryEntry",
     "JobMiss",
     "JobRecord",
     "JobRun",

@@ -16,7 +16,7 @@ from ._election import Election
 from ._errors import checked
 from ._guard import Guard, to_guard
 from ._hooks import install
-from ._jobs import JobRecord, to_records
+from ._jobs import JobHistoryEntry, JobRecord, to_history, to_records
 from ._lock import Lock, take_option
 from ._types import (
     AdoptOptions,
@@ -145,6 +145,14 @@ class Client:
     async def jobs_async(self, prefix: str = "") -> builtins.list[JobRecord]:
         """See `jobs`."""
         return to_records(await wait_async(self._ready().jobs(string(prefix, "the prefix"))))
+
+    def job_history(self, name: str) -> list[JobHistoryEntry]:
+        """Report the last twenty recorded runs of a job and the misses between, newest first."""
+        return to_history(wait(self._ready().job_history(_name(name))))
+
+    async def job_history_async(self, name: str) -> list[JobHistoryEntry]:
+        """See `job_history`."""
+        return to_history(await wait_async(self._ready().job_history(_name(name))))
 
     def is_job_healthy(self, name: str) -> bool:
         """Report whether the job `name` has a healthy record, without a scan of the store."""

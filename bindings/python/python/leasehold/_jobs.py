@@ -55,14 +55,31 @@ class JobRecord:
     """The last run that failed, was terminated or crashed, even if the job has recovered since."""
 
 
+@dataclass(frozen=True)
+class JobHistoryEntry:
+    """An entry of a job's history. It has either a `run` or a `miss`."""
+
+    due_at: datetime | None
+    """The occurrence of a `cron` job's scheduled run, or the first that was missed."""
+    run: JobRun | None
+    miss: JobMiss | None
+
+
+def to_history(text: str) -> list[JobHistoryEntry]:
+    return list(json.loads(text, object_hook=_convert))
+
+
 def to_records(text: str) -> list[JobRecord]:
     return list(json.loads(text, object_hook=_convert))
 
 
-def _convert(values: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
+def _convert(values: dict[str, Any]) -> JobRecord | JobRun | JobMiss | JobHistoryEntry:
     for key in values.keys() & {"started_at", "due_at", "last"}:
-        values[key] = datetime.fromtimestamp(values[key], UTC)
+        if values[key] is not None:
+            values[key] = datetime.fromtimestamp(values[key], UTC)
     if "last" in values:
         return JobMiss(values["count"], values["last"])
+    if "miss" in values:
+        return JobHistoryEntry(**values)
     kind = JobRun if "outcome" in values else JobRecord
     return kind(**values)

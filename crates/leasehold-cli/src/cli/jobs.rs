@@ -146,6 +146,9 @@ pub(crate) struct Jobs {
     /// occurrence, if a named job has no record and is not paused, or if there is no job to check
     #[arg(long)]
     pub(crate) check: bool,
+    /// Also show each job's last twenty runs, and the misses between them
+    #[arg(long, conflicts_with_all = ["forget", "change", "length"])]
+    pub(crate) history: bool,
     #[command(flatten)]
     pub(crate) overdue: Overdue,
     /// Delete the records of the named jobs, after retiring them

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
-use futures_util::StreamExt;
-use leasehold::{Client, Error, ErrorKind, JobPause, JobRecord};
+use futures_util::{StreamExt, TryStreamExt};
+use leasehold::{Client, Error, ErrorKind, JobHistoryEntry, JobPause, JobRecord};
 use serde_json::{Map, Value, json};
 
 use super::{
     crontab::{CrontabJob, CrontabJobs},
-    pause,
+    history, pause,
     table::table,
 };
 use crate::{
@@ -55,6 +55,10 @@ pub(crate) async fn run(
         .jobs
         .iter_mut()
         .for_each(|job| args.overdue.apply(job));
+    if args.history {
+        let histories = found.jobs.iter().map(|job| client.job_history(&job.name));
+        found.histories = in_order(histories).try_collect().await?;
+    }
     let is_sound = crontab.as_ref().is_none_or(|it| it.check(reporter));
     let is_healthy = is_sound && found.is_healthy(crontab.is_some() || !args.names.is_empty());
     if global.json {
@@ -82,6 +86,8 @@ pub(crate) async fn run(
 #[derive(Default)]
 struct Found {
     jobs: Vec<JobRecord>,
+    /// One for each of `jobs`, or none unless they were asked for.
+    histories: Vec<Vec<JobHistoryEntry>>,
     /// These have no record, but are paused.
     paused: Vec<(String, JobPause)>,
     /// These have no record, and need not have run yet. Each comes with a description for people.
@@ -196,6 +202,9 @@ impl Found {
         for (name, state) in &self.pending {
             text += &format!("{}: {state}\n", word(name));
         }
+        for (job, entries) in self.jobs.iter().zip(&self.histories) {
+            text += &history::text(job, entries, is_verbose);
+        }
         text
     }
 
@@ -203,10 +212,11 @@ impl Found {
         let pending = self.pending.iter().map(|it| it.0.as_str());
         let mut object = store.object();
         object.insert("healthy".into(), is_healthy.into());
-        object.insert(
-            "jobs".into(),
-            self.jobs.iter().map(records::object).collect(),
-        );
+        let mut jobs = Vec::from_iter(self.jobs.iter().map(records::object));
+        for (job, entries) in jobs.iter_mut().zip(&self.histories) {
+            job["history"] = history::array(entries);
+        }
+        object.insert("jobs".into(), jobs.into());
         object.insert("paused".into(), records::pauses(&self.jobs, &self.paused));
         object.insert("missing".into(), json!(self.missing));
         object.insert("pending".into(), pending.collect());

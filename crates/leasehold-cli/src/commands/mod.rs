@@ -19,6 +19,7 @@ mod doctor;
 mod elect;
 mod eviction;
 mod first_start;
+mod history;
 mod jobs;
 mod lease;
 mod list;

@@ -19,6 +19,7 @@ mod daemon;
 mod dashboard;
 mod endings;
 mod failures;
+mod history;
 mod mistakes;
 #[cfg(feature = "serve")]
 mod on_call;

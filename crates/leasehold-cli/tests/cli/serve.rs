@@ -356,6 +356,9 @@ fn no_route_shows_or_ends_what_is_outside_the_served_prefix() {
         let text = page.ask("GET", path, headers, "").text;
         assert!(text.contains("ours/") && !text.contains("theirs"), "{text}");
     }
+    let runs = |job: &str| page.ask("GET", &format!("/api/runs?name={job}"), headers, "");
+    assert!(runs("ours/job").text.contains("succeeded"));
+    assert_eq!([runs("theirs/job").status, runs("").status], [404, 400]);
     assert_eq!(end("ours/lock", "ours/lock").status, 200);
     assert!(!store.is_held("ours/lock"));
 }

@@ -109,6 +109,7 @@ impl Client {
         async fn inspect(&self, name: &str) -> Status;
         async fn list(&self, prefix: &str) -> Vec<Status>;
         async fn job(&self, name: &str) -> Option<crate::JobRecord>;
+        async fn job_history(&self, name: &str) -> Vec<crate::JobHistoryEntry>;
         async fn jobs(&self, prefix: &str) -> Vec<crate::JobRecord>;
         async fn forget_job(&self, name: &str) -> bool;
         async fn adopt(&self, lease: Lease) -> Guard => Guard;

@@ -17,6 +17,7 @@
 //! | And those that run without the lock? | `overlap` |
 //! | Do hung runs or skips keep it from its work? | `stall` |
 //! | Which entries does a record keep? | `pruning` |
+//! | What were its last runs? | `history` |
 //! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
 
@@ -27,6 +28,7 @@ pub use self::{
 };
 pub use self::{
     guard::{JobCall, JobGuard},
+    history::JobHistoryEntry,
     job::OncePer,
     notes::JobMiss,
     pause::JobPause,
@@ -51,6 +53,7 @@ mod claim;
 #[cfg(feature = "cron")]
 mod cron;
 mod guard;
+mod history;
 mod holder;
 mod job;
 #[cfg(feature = "cron")]

@@ -9,7 +9,7 @@ use leasehold_core::Owner;
 use super::{
     pause::JobPause,
     record::{CLOCK_TOLERANCE, Entries, JobOutcome, Stored},
-    wire::{Kind, Note, Plan},
+    wire::{Kind, MIN_CRON_RETENTION, Note, Plan},
 };
 
 /// How long a miss fails the check, so that a monitor which polls can see it.
@@ -33,13 +33,7 @@ pub struct JobMiss {
 
 impl<'a> Entries<'a> {
     pub(super) fn last_miss(&self) -> Option<JobMiss> {
-        self.notes.iter().find_map(|it| match it.entry.kind {
-            Kind::Note(Note::Missed { count, last, .. }) => Some(JobMiss {
-                count,
-                last: UNIX_EPOCH + last,
-            }),
-            _ => None,
-        })
+        self.notes.iter().find_map(Stored::miss)
     }
 
     /// The note of the longest gap that has ended recently, and by how much the job was late then.
@@ -122,16 +116,24 @@ impl<'a> Entries<'a> {
     /// The notes that no reader needs any more. Without them, a record's size is bounded.
     pub(super) fn obsolete_notes(&self, now: Duration) -> Vec<&Owner> {
         let run = self.started_runs().next();
+        let history = self.recent_misses();
         let mut kept: Vec<&Stored<'_>> = Vec::new();
         let mut obsolete = Vec::new();
         for note in &self.notes {
             let Stored { entry, .. } = note;
             let mut newer = kept.iter().filter(|it| it.entry.kind == entry.kind);
             let is_needed = match entry.kind {
-                // A reader's own allowance may excuse a later and shorter gap, but not this one.
+                Kind::Note(Note::Missed { .. })
+                    if history.iter().any(|it| it.owner == note.owner) =>
+                {
+                    true
+                }
                 Kind::Note(Note::Missed { .. }) => {
-                    let longest = kept.iter().filter_map(|it| it.gap()).max();
-                    longest.is_none() || note.is_recent(now) && note.gap() > longest
+                    match kept.iter().filter_map(|it| it.gap()).max() {
+                        None => now <= note.start(now) + MIN_CRON_RETENTION,
+                        // A reader's own allowance may excuse a later and shorter gap, but not this one.
+                        longest => note.is_recent(now) && note.gap() > longest,
+                    }
                 }
                 Kind::Note(Note::Skipped) => {
                     newer.count() == 0 && run.is_some_and(|it| it.entry.token <= entry.token)
@@ -180,6 +182,14 @@ impl Stored<'_> {
             self.entry.user.as_deref(),
             &self.owner,
         ))
+    }
+
+    pub(super) fn miss(&self) -> Option<JobMiss> {
+        let Kind::Note(Note::Missed { count, last, .. }) = self.entry.kind else {
+            return None;
+        };
+        let last = UNIX_EPOCH + last;
+        Some(JobMiss { count, last })
     }
 
     /// For a miss, the time from its first occurrence to the call that noticed it.

@@ -418,6 +418,7 @@ impl<'a> Call<'a> {
         plan.period = span(UNIX_EPOCH + plan.start, occurrence.next);
         plan.grace = plan.grace.or(Some(grace));
         plan.cron = Some(ScheduleId::new(&self.cron.to_string()));
+        plan.occurrence = Some(span(UNIX_EPOCH, occurrence.at));
         plan
     }
 

@@ -30,7 +30,8 @@ impl<'a> Entries<'a> {
     }
 
     fn needed(&self, now: Duration) -> Vec<&Stored<'a>> {
-        let mut needed = Vec::from_iter(self.relevant(now).into_iter().flatten());
+        let mut needed = self.recent_runs();
+        needed.extend(self.relevant(now).into_iter().flatten());
         // A run without a result may still report a success, so it replaces the previous failure
         // only when a later run has ended.
         let ended = self

@@ -374,7 +374,7 @@ impl<'a> Entries<'a> {
 
     pub(super) fn outcome(&self, run: &Stored<'_>, now: Duration) -> JobOutcome {
         let token = run.entry.token;
-        let is_latest = self.runs().all(|it| it.entry.token <= token);
+        let is_latest = || self.runs().all(|it| it.entry.token <= token);
         let is_alive = |it: &Stored<'_>| {
             (it.entry.kind, it.entry.token) == (Kind::Heartbeat, token)
                 && it.entry.overlaps == run.entry.overlaps
@@ -384,14 +384,14 @@ impl<'a> Entries<'a> {
             Kind::Ended(outcome) => outcome,
             Kind::Note(Note::Failed) if run.entry.status.is_none() => JobOutcome::Terminated,
             Kind::Unstarted | Kind::Note(Note::Failed) => JobOutcome::Failed,
-            _ if (is_latest || run.entry.overlaps) && self.all.iter().any(is_alive) => {
+            _ if (is_latest() || run.entry.overlaps) && self.all.iter().any(is_alive) => {
                 JobOutcome::Running
             }
             _ => JobOutcome::Crashed,
         }
     }
 
-    fn run(&self, stored: &Stored<'_>, now: Duration) -> JobRun {
+    pub(super) fn run(&self, stored: &Stored<'_>, now: Duration) -> JobRun {
         let (entry, outcome) = (&stored.entry, self.outcome(stored, now));
         let exited = (self.noted(Note::Exited).map(|it| &it.entry))
             .find(|it| it.token == entry.token && outcome == JobOutcome::Running);

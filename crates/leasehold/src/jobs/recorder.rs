@@ -367,7 +367,7 @@ impl Recorder {
         }
         let writer = &self.writer;
         let prepare = || async {
-            let owned = |note: Entry| (writer.owner(&note.label()), note.plan.retention());
+            let owned = |note: Entry| (writer.owner(&note.label()), note.retention());
             self.notes(entries).await.into_iter().map(owned).collect()
         };
         let notes = self.notes.get_or_init(prepare).await;

@@ -235,11 +235,13 @@ impl Review {
         let [first, last] = [first?, last].map(|it| span(UNIX_EPOCH, it));
         let plan = Plan {
             grace: self.allowance,
+            // That leaves room in the label for the hold, which the history needs.
+            cron: None,
             ..call.plan.clone()
         };
         Some(Entry {
             elapsed: now.saturating_sub(plan.start),
-            ..Entry::new(
+            ..Entry::of_run(
                 Kind::Note(Note::Missed { count, first, last }),
                 call.token,
                 plan,
@@ -276,7 +278,7 @@ impl Entries<'_> {
 async fn add(writer: &Writer, notes: impl IntoIterator<Item = Entry>) -> Result<(), Failure> {
     for note in Vec::from_iter(notes) {
         writer
-            .store(&writer.owner(&note.label()), note.plan.retention())
+            .store(&writer.owner(&note.label()), note.retention())
             .await?;
     }
     let status = writer.read().await?;

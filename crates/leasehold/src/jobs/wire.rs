@@ -46,7 +46,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Note {
     /// Nobody ran these occurrences, whose times are since 1970. Its plan is that of the next call,
-    /// but has a grace only if the job sets one.
+    /// but has no schedule, and a grace only if the job sets one.
     Missed {
         count: u32,
         first: Duration,
@@ -88,6 +88,8 @@ pub(crate) struct Plan {
     pub(crate) period: Duration,
     pub(crate) grace: Option<Duration>,
     pub(crate) cron: Option<ScheduleId>,
+    /// A cron run's own, since 1970. Unknown if its label has no room for it.
+    pub(crate) occurrence: Option<Duration>,
     pub(crate) unaligned: bool,
     pub(crate) manual: bool,
 }
@@ -131,7 +133,7 @@ impl ScheduleId {
         }
     }
 
-    /// Appends the last field of a label.
+    /// Appends the schedule to a label, or its digest if there is no room.
     pub(super) fn write(&self, label: &mut String) {
         *label += ",cron=";
         if !self.text.is_empty() && label.len() + self.text.len() <= Label::MAX_BYTES {
@@ -169,6 +171,7 @@ impl Plan {
             period,
             grace: None,
             cron: None,
+            occurrence: None,
             unaligned: false,
             manual: false,
         }
@@ -212,8 +215,8 @@ impl Entry {
         }
     }
 
-    /// An entry of a run. It stays as long as possible, so that a job that stops running stays
-    /// overdue.
+    /// An entry of a run or a miss. It stays as long as possible, for the history, and so that a
+    /// job that stops running stays overdue.
     pub(super) fn of_run(kind: Kind, token: FencingToken, plan: Plan) -> Self {
         Self {
             hold: Some(Ttl::MAX_HOLD),
@@ -276,6 +279,10 @@ impl Entry {
         text.extend((self.kind == Kind::Ended(JobOutcome::Started)).then_some(",detached"));
         if let Some(cron) = &plan.cron {
             cron.write(&mut text);
+            let occurrence = plan
+                .occurrence
+                .map(|it| format!(",occurrence={}", time(it)));
+            text.extend(occurrence.filter(|it| text.len() + it.len() <= Label::MAX_BYTES));
         }
         if let Some(descendants) = &self.descendants {
             let room = Label::MAX_BYTES.saturating_sub(text.len());
@@ -329,6 +336,7 @@ impl Entry {
                 period: time("period=")?,
                 grace: time("grace="),
                 cron: ScheduleId::parse(&fields),
+                occurrence: time("occurrence="),
                 unaligned: fields.contains(&"unaligned"),
                 manual: fields.contains(&"manual") || fields.contains(&"now"),
             },
@@ -413,6 +421,7 @@ mod tests {
             period: time,
             grace: Some(time),
             cron: Some(ScheduleId::new(schedule)),
+            occurrence: None,
             unaligned: false,
             manual: true,
         };
@@ -437,14 +446,11 @@ mod tests {
             assert_eq!(read, result(LONGEST), "{length}");
             let kept = if length <= 10 { schedule } else { "" };
             assert_eq!(&*read.plan.cron.unwrap().text, kept);
-            let (count, first, last) = (u32::MAX, LONGEST, LONGEST);
-            let miss = entry(
-                Kind::Note(Note::Missed { count, first, last }),
-                LONGEST,
-                schedule,
-            );
-            assert_eq!(Entry::parse(miss.label().as_str()), Some(miss));
         }
+        let (count, first, last) = (u32::MAX, LONGEST, LONGEST);
+        let mut miss = entry(Kind::Note(Note::Missed { count, first, last }), LONGEST, "");
+        (miss.hold, miss.plan.cron) = (Some(Ttl::MAX_HOLD), None);
+        assert_eq!(Entry::parse(miss.label().as_str()), Some(miss));
     }
 
     #[test]

@@ -151,7 +151,7 @@ async fn two_commands_that_keep_displacing_each_other_fail_after_an_hour_until_o
             for round in 0..20 {
                 let failed = fleet.share_name(gap * round, schedule, &commands).await;
                 assert_eq!(failed, [round >= first_failure; 2], "{schedule} {round}");
-                assert!(fleet.entries().await <= 2);
+                assert!(fleet.extra_entries().await <= 1);
                 takes_turns.then(|| commands.reverse());
             }
             for round in 20..25 {

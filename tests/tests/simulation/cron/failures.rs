@@ -65,7 +65,7 @@ async fn each_kind_of_failure_stays_after_a_recovery_until_the_next_one() {
                 fleet.end_with(hour + later, JobEnding::Succeeded).await;
                 assert_eq!(fleet.last_failure().await, expected);
                 assert!(fleet.record().await.is_healthy());
-                assert_eq!(fleet.entries().await, 2);
+                assert_eq!(fleet.extra_entries().await, 0);
             }
         }
     }
@@ -174,14 +174,14 @@ async fn repeated_crashes_beside_a_failure_leave_few_entries() {
         for hour in 2..8 {
             fleet.crash(hour).await;
             assert_eq!(fleet.last_failure().await.unwrap().0, u64::from(hour));
-            assert!(fleet.entries().await <= 5, "{hour}");
+            assert!(fleet.extra_entries().await <= 1, "{hour}");
         }
         fleet.end_with(8, JobEnding::Succeeded).await;
         assert_eq!(
             fleet.last_failure().await,
             Some((7, JobOutcome::Crashed, None))
         );
-        assert_eq!(fleet.entries().await, 2);
+        assert_eq!(fleet.extra_entries().await, 0);
     }
 }
 
@@ -204,18 +204,17 @@ async fn a_call_that_did_not_start_neither_is_the_last_failure_nor_displaces_it(
 async fn keeping_a_failure_takes_no_further_request() {
     for fleet in fleets() {
         let mut requests = Vec::new();
-        for (hour, ending) in (0..).zip("sssfssfs".chars()) {
-            let ending = if ending == 'f' {
-                FAILED
-            } else {
-                JobEnding::Succeeded
+        for hour in 0..45 {
+            let ending = match hour {
+                21 | 43 => FAILED,
+                _ => JobEnding::Succeeded,
             };
             requests.push(fleet.end_with(hour, ending).await);
         }
-        // The second failure removes the first, which the success after that has spared.
-        let usual = requests[2];
-        let further = Vec::from_iter(requests[2..].iter().map(|it| it - usual));
-        assert_eq!(further, [0, -1, 0, 0, 0, 0]);
+        // The second failure removes the first, which was spared when it left the history.
+        let further = (20..45).map(|hour| (hour, requests[hour] - requests[20]));
+        let further = Vec::from_iter(further.filter(|it| it.1 != 0));
+        assert_eq!(further, [(41, -1), (43, 1)]);
     }
 }
 

@@ -18,6 +18,12 @@ impl Fleet {
         let status = self.client().inspect("leasehold-job.job").await;
         status.unwrap().holders.len()
     }
+
+    /// How many entries the record has beside those of its history.
+    pub(super) async fn extra_entries(&self) -> usize {
+        let history = self.client().job_history("job").await.unwrap();
+        self.entries().await - history.len()
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,7 +67,7 @@ async fn a_monitor_with_a_wrong_clock_sees_a_miss_however_short_the_run() {
             fleet.at(at + MINUTE * 10).await;
             let missed = HOUR * (2 * round - 1);
             assert_eq!(fleet.alert().await, Some((1, missed)), "{length:?}");
-            assert_eq!(fleet.entries().await, 2, "{length:?}");
+            assert_eq!(fleet.extra_entries().await, 0, "{length:?}");
         }
     }
 }
@@ -96,7 +102,7 @@ async fn only_a_gap_beyond_an_explicit_allowance_alerts() {
             record.set_overdue_after(MINUTE);
             assert_eq!(record.has_missed(), minute > 0);
         }
-        assert_eq!(fleet.entries().await, 2);
+        assert_eq!(fleet.extra_entries().await, 0);
     }
 }
 
@@ -150,11 +156,11 @@ async fn schedules_that_alternate_are_a_conflict_until_one_of_them_stops() {
             if [2, 26].contains(&hour) {
                 fleet.run(HOUR * hour + MINUTE * 30, "30 2 * * *").await;
             }
-            assert!(fleet.entries().await <= 4);
+            assert!(fleet.extra_entries().await <= 3);
         }
         assert_eq!(
             (fleet.entries().await, fleet.record().await.last_miss),
-            (1, None)
+            (20, None)
         );
     }
 }

@@ -36,7 +36,7 @@ async fn each_occurrence_starts_once_beside_the_earlier_runs_and_a_gap_is_a_miss
         }
         let record = fleet.record().await;
         assert_eq!(record.last_success, Some(record.last_run));
-        assert_eq!(fleet.entries().await, 2, "the success and the miss");
+        assert_eq!(fleet.extra_entries().await, 0);
     }
 }
 
@@ -87,11 +87,11 @@ async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_en
             assert_eq!(record.last_run.fencing_token, token);
             let status = record.last_finished.as_ref().unwrap().status;
             alerts.extend(record.has_failed().then(|| (minute, status.unwrap())));
-            assert!(fleet.entries().await <= 7, "{minute}");
+            assert!(fleet.extra_entries().await <= 4, "{minute}");
         }
         let expected = (3..=25).map(|it| (it, if it < 10 { 1 } else { 2 }));
         assert_eq!(alerts, Vec::from_iter(expected));
-        assert_eq!(fleet.entries().await, 2, "the success and the failure");
+        assert_eq!(fleet.extra_entries().await, 1, "the failure");
         assert_eq!(fleet.record().await.last_failure.unwrap().status, Some(1));
     }
 }
@@ -109,7 +109,7 @@ async fn a_crash_alerts_until_fifteen_minutes_after_a_later_run_has_noticed_it()
             (minute == 5).then(|| process.crash_after(0));
             fleet.at(MINUTE * minute + SECOND * 45).await;
             alerts.extend(fleet.record().await.has_failed().then_some(minute));
-            assert!(fleet.entries().await <= 5, "{minute}");
+            assert!(fleet.extra_entries().await <= 1, "{minute}");
         }
         assert_eq!(alerts, Vec::from_iter(5..=20));
         let failure = fleet.record().await.last_failure.unwrap();

@@ -70,8 +70,7 @@ async fn a_pause_skips_only_its_own_occurrences_and_never_alerts() {
             assert!(!hourly.is_due().await.unwrap(), "{minute}");
         }
         assert_eq!(hours, [(0, 0), (4, 240), (7, 420), (8, 480)]);
-        let entries = fleet.client().inspect("leasehold-job.job").await.unwrap();
-        assert_eq!(entries.holders.len(), 1);
+        assert_eq!(fleet.extra_entries().await, 0);
     }
 }
 

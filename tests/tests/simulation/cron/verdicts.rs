@@ -207,7 +207,6 @@ async fn a_run_after_a_weekend_shows_as_running() {
             assert_eq!(fleet.record().await.last_run.outcome, JobOutcome::Running);
         }
         run.finish(JobEnding::Succeeded).await.unwrap();
-        let entries = fleet.client().inspect("leasehold-job.job").await.unwrap();
-        assert_eq!(entries.holders.len(), 1);
+        assert_eq!(fleet.entries().await, 2);
     }
 }

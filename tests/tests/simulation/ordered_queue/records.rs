@@ -133,3 +133,22 @@ async fn a_result_is_recorded_once_after_an_outage_at_any_step() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn reading_a_record_with_twenty_runs_asks_for_three_leases() {
+    let (cluster, store) = etcd();
+    let client = Client::builder()
+        .random(Random::seeded(0))
+        .build(store)
+        .unwrap();
+    let job = client.lock("n").once_per(HOUR).with_record(true);
+    for _ in 0..22 {
+        job.run_now(async |_| Ok::<_, ()>(()))
+            .await
+            .unwrap()
+            .unwrap();
+    }
+    let before = cluster.server.with(|it| it.leases_read);
+    assert_eq!(client.job_history("n").await.unwrap().len(), 20);
+    assert_eq!(cluster.server.with(|it| it.leases_read) - before, 3);
+}

@@ -14,12 +14,12 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
-use leasehold::Client;
+use leasehold::{Client, ErrorKind};
 use serde_json::{Value, json};
 
 use super::{access::Access, board::Board, stream};
 use crate::{
-    commands::eviction,
+    commands::{eviction, history},
     output::{Level, Reporter, lock},
 };
 
@@ -28,6 +28,7 @@ const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = include_str!("page/page.js");
 const PANEL_SCRIPT: &str = include_str!("page/panel.js");
 const JOBS_SCRIPT: &str = include_str!("page/jobs.js");
+const RUNS_SCRIPT: &str = include_str!("page/runs.js");
 
 /// Nothing from elsewhere is loaded, and nothing written into a page is run.
 const POLICY: &str = "default-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
@@ -61,6 +62,7 @@ pub(super) fn router(site: Arc<Site>) -> Router {
     let file = |kind, content: &'static str| get(move || ready(text(kind, content)));
     let view = |of: fn(&Arc<Board>) -> Response| get(move |site: Shared| ready(of(&site.board)));
     let lock = async |site: Shared, RawQuery(query)| site.lock(&query.unwrap_or_default());
+    let runs = async |site: Shared, RawQuery(query)| site.runs(&query.unwrap_or_default()).await;
     let changes = async |site: Shared, RawQuery(query)| {
         let since = query.and_then(|query| query.strip_prefix("since=")?.parse().ok());
         text(JSON, site.board.changes(since).1)
@@ -76,12 +78,14 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/page.js", file("text/javascript", SCRIPT))
         .route("/panel.js", file("text/javascript", PANEL_SCRIPT))
         .route("/jobs.js", file("text/javascript", JOBS_SCRIPT))
+        .route("/runs.js", file("text/javascript", RUNS_SCRIPT))
         .route("/metrics", view(|it| text(METRICS, it.metrics())))
         .route("/api/events", view(|it| stream::respond(Arc::clone(it))))
         .route("/api/jobs", view(|it| object(StatusCode::OK, &it.jobs())))
         .route("/api/locks", view(|it| text(JSON, it.locks() + "\n")))
         .route("/api/changes", get(changes))
         .route("/api/lock", get(lock))
+        .route("/api/runs", get(runs))
         .route("/api/end", post(end))
         .fallback((StatusCode::NOT_FOUND, "not found\n"))
         // A layer applies only to the routes above it.
@@ -124,12 +128,32 @@ async fn with_policies(mut response: Response) -> Response {
 impl Site {
     /// The lock that `query` names.
     fn lock(&self, query: &str) -> Response {
-        let mut pairs = form_urlencoded::parse(query.as_bytes());
-        let Some((_, name)) = pairs.find(|(key, value)| key == "name" && !value.is_empty()) else {
+        let Some(name) = name_in(query) else {
             return wrong("the name is missing: /api/lock?name=NAME");
         };
         let found = || object(StatusCode::OK, &self.board.lock(&name));
         self.refuse_name(&name).unwrap_or_else(found)
+    }
+
+    /// The history of the job that `query` names. The board has only each job's verdict.
+    async fn runs(&self, query: &str) -> Response {
+        let Some(name) = name_in(query) else {
+            return wrong("the name is missing: /api/runs?name=NAME");
+        };
+        if let Some(refusal) = self.refuse_name(&name) {
+            return refusal;
+        }
+        match self.client.job_history(&name).await {
+            Ok(entries) => {
+                let answer = json!({ "version": 1, "history": history::array(&entries) });
+                object(StatusCode::OK, &answer)
+            }
+            Err(error) if error.kind() == ErrorKind::Invalid => wrong(&error.to_string()),
+            Err(error) => object(
+                StatusCode::BAD_GATEWAY,
+                &json!({ "error": error.to_string() }),
+            ),
+        }
     }
 
     /// The answer for a name that is not served. Every route that takes a name asks this first.
@@ -218,6 +242,12 @@ impl Site {
             }
         }
     }
+}
+
+fn name_in(query: &str) -> Option<String> {
+    let mut pairs = form_urlencoded::parse(query.as_bytes());
+    let (_, name) = pairs.find(|(key, value)| key == "name" && !value.is_empty())?;
+    Some(name.into())
 }
 
 fn wrong(reason: &str) -> Response {

@@ -50,6 +50,31 @@ fn a_jobs_panel_describes_its_last_failure_as_status_does() {
 }
 
 #[test]
+#[ignore = "deep: needs a browser"]
+fn a_jobs_panel_lists_its_runs_and_misses_also_on_a_phone() {
+    let store = &Store::new();
+    super::history::miss_and_fail(store);
+    ask(store, "run other --once-per 1d -- true");
+    let page = Page::start(store, &[]);
+    let outcomes = "[...by('runs').rows].map(it => it.cells[0].innerText.split(',')[0]).join()";
+    for (width, height, picture) in [
+        (1280, 720, "job-runs.png"),
+        (375, 667, "job-runs-phone.png"),
+    ] {
+        let mut browser = Browser::start(width, height);
+        browser.open(&format!("http://{}/#job", page.address));
+        browser.wait_for(&format!(
+            "{outcomes} === 'failed (status 3),missed 2,succeeded'"
+        ));
+        let fits = "by('runs').checkVisibility() && document.body.scrollWidth <= innerWidth";
+        assert_eq!(browser.run(fits), true);
+        browser.picture(&pictures().join(picture));
+        browser.run("choose('other')");
+        browser.wait_for(&format!("{outcomes} === 'succeeded'"));
+    }
+}
+
+#[test]
 #[ignore = "deep: needs a browser, and runs a thousand jobs"]
 fn a_thousand_jobs_are_folded_and_the_failed_ones_stay_red() {
     let store = &Store::new();

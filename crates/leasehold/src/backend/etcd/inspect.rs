@@ -212,13 +212,13 @@ pub(super) async fn add_remaining_times(
     Ok(())
 }
 
-/// Gives each entry the remaining time of its lease, and returns the leases that are gone.
+/// Gives each timed entry the remaining time of its lease, and returns the leases that are gone.
 async fn ask_leases(
     cx: &CallContext,
     store: &impl Transport,
     queues: &mut [Queue],
 ) -> Result<BTreeSet<i64>, Failure> {
-    let entries = queues.iter().flat_map(|queue| &queue.entries);
+    let entries = queues.iter().flat_map(Queue::timed_entries);
     let leases: BTreeSet<i64> = entries
         .map(|entry| entry.session)
         .filter(|&it| it != 0)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, Mode, Owner, Status, Waiting,
+    FencingToken, Holder, HolderKind, Mode, Owner, Status, Ttl, Waiting,
     store::ordered_queue::{self, Turn},
 };
 
@@ -102,6 +102,16 @@ impl Queue {
         ordered_queue::turn(&self.modes(), mode) == Turn::Now
     }
 
+    /// The entries whose remaining time is worth a request each. A job's record has some twenty
+    /// readers that are kept for months, so wall clocks must do for all but the newest of those.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn timed_entries(&self) -> impl Iterator<Item = &Entry> {
+        const NEWEST: usize = 3;
+        let lasting = self.entries.iter().rev().filter(|it| is_lasting(it));
+        let others = self.entries.iter().filter(|it| !is_lasting(it));
+        lasting.take(NEWEST).chain(others)
+    }
+
     /// Whether `owner` has released the lock, and its minimum hold still runs.
     pub(crate) fn is_kept_by(&self, owner: &Owner) -> bool {
         self.entries.iter().any(|it| is_kept(it) && it.is_of(owner))
@@ -197,7 +207,9 @@ impl Queue {
             holder.note = note;
             return holder;
         };
-        let left = entry.left.unwrap_or(value.ttl.get());
+        let by_clock = (wall.zip(value.until).filter(|_| is_lasting(entry)))
+            .map(|(now, (until, _))| Duration::from_micros(until.saturating_sub(now)));
+        let left = entry.left.or(by_clock).unwrap_or(value.ttl.get());
         let mut holder = Holder::new(&value.owner, value.mode, self.phase(at).token, left);
         holder.note.clone_from(&value.note);
         holder.held_for = wall
@@ -209,6 +221,12 @@ impl Queue {
         }
         holder
     }
+}
+
+/// Whether it is a reader whose minimum hold outlasts the longest TTL.
+fn is_lasting(entry: &Entry) -> bool {
+    let is_long = |it: &EntryValue| it.kept && it.ttl == Ttl::MAX;
+    entry.mode == Mode::Read && entry.value().is_some_and(is_long)
 }
 
 impl Behind {

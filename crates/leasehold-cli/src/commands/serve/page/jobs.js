@@ -12,7 +12,7 @@ let unrecordedRows = new Map(); // of the paused jobs that have no run on record
 const skipRows = new WeakMap(); // the row below a job's own that says why it does not run
 const panelRow = document.createElement('tr'); // holds the panel below the chosen job
 panelRow.id = 'job-panel';
-panelRow.insertCell().colSpan = by('job-view').querySelectorAll('th').length;
+panelRow.insertCell().colSpan = by('jobs').closest('table').tHead.rows[0].cells.length;
 
 /** @param {Record<string, any>} job */
 const isUnhealthy = job => job.failed || job.overdue || job.missed;
@@ -55,7 +55,9 @@ function drawJobs() {
   jobRows = fillRows(jobRows, visible, fillJob);
   unrecordedRows = fillRows(unrecordedRows, unrecordedVisible, fillUnrecorded);
   arrangeRows();
-  drawFacts([...jobs, ...unrecorded].find(job => job.name === chosen));
+  const chosenJob = [...jobs, ...unrecorded].find(job => job.name === chosen);
+  drawFacts(chosenJob);
+  followRuns(chosenJob);
 }
 
 /**
@@ -107,7 +109,7 @@ function factsOf(job) {
   return [
     ['Last run', [job.summary, when(run.started_at), where(run)]],
     ['Last success', success ? [when(success.started_at), where(success)] : 'none on record'],
-    ['Last failure', failure ? [failureOf(failure), when(failure.started_at), where(failure)] : 'none on record'],
+    ['Last failure', failure ? [outcomeOf(failure), when(failure.started_at), where(failure)] : 'none on record'],
     [job.overdue ? 'Was due' : 'Next due', [when(job.due_at), scheduleOf(job), ...skipsOf(job)]],
   ];
 }
@@ -118,9 +120,9 @@ function relative(at) {
   return past > -1000 ? `${span(past)} ago` : `in ${span(-past)}`;
 }
 
-/** How a run failed, in the words of `leasehold status`. @param {Record<string, any>} run */
-function failureOf({outcome, status, force_released: isForceReleased}) {
-  if (status === null) return isForceReleased ? `${outcome} (force-released)` : outcome;
+/** How a run ended, in the words of `leasehold status`. @param {Record<string, any>} run */
+function outcomeOf({outcome, status, force_released: isForceReleased}) {
+  if (status === null || outcome === 'running') return isForceReleased ? `${outcome} (force-released)` : outcome;
   if (outcome === 'terminated') return `exited (status ${status}), descendants stopped by --max-hold`;
   return `${outcome} (status ${status})`;
 }

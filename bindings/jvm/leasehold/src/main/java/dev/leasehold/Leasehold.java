@@ -142,6 +142,18 @@ public final class Leasehold implements AutoCloseable {
     return connection.report(Json::isTrue, "isJobHealthy", name).future(connection.executor);
   }
 
+  /** Reports the last twenty recorded runs of a job and the misses between them, newest first. */
+  public List<JobHistoryEntry> jobHistory(String name) throws InterruptedException {
+    return connection.report(JobHistoryEntry::allOf, "jobHistory", name).await();
+  }
+
+  /** See {@link #jobHistory}. */
+  public CompletableFuture<List<JobHistoryEntry>> jobHistoryAsync(String name) {
+    return connection
+        .report(JobHistoryEntry::allOf, "jobHistory", name)
+        .future(connection.executor);
+  }
+
   /** Reports the latest miss of each recorded cron job whose name begins with {@code prefix}. */
   public List<JobMiss> jobMisses(String prefix) throws InterruptedException {
     return connection.report(JobMiss::allOf, "jobs", prefix).await();

@@ -131,6 +131,17 @@ class JobsTest extends Fixture {
     assertThat(locks.isJobHealthy("late")).isFalse();
     assertThat(locks.isJobHealthy("rep")).isFalse();
     assertThat(locks.isJobHealthyAsync("report").get()).isTrue();
+    List<JobHistoryEntry> history = locks.jobHistory("late");
+    assertThat(history)
+        .map(it -> it.dueAt().orElseThrow())
+        .containsExactly(due, due.minus(ofHours(2)), due.minus(ofHours(3)));
+    assertThat(history).map(JobHistoryEntry::missed).containsExactly(0L, 2L, 0L);
+    assertThat(history.get(0).run()).contains(locks.jobs("late").getFirst().lastRun());
+    assertThat(history.get(1).lastMissedAt()).contains(due.minus(ofHours(1)));
+    assertThat(locks.jobHistoryAsync("report").get())
+        .singleElement()
+        .matches(it -> it.dueAt().isEmpty() && it.run().isPresent());
+    assertThat(locks.jobHistory("rep")).isEmpty();
   }
 
   @Test
