@@ -26,6 +26,7 @@ mod obstacles;
 mod outages;
 mod overlap;
 mod pauses;
+mod periods;
 mod skips;
 mod stalls;
 mod verdicts;

@@ -43,6 +43,7 @@ pub(crate) struct Link {
     rows: Rows,
     /// Keys with this prefix are unavailable.
     blocked: Arc<Mutex<Option<&'static str>>>,
+    latency: Duration,
 }
 
 impl Link {
@@ -50,6 +51,14 @@ impl Link {
         Self {
             rows: Arc::clone(rows),
             blocked: Arc::default(),
+            latency: LATENCY,
+        }
+    }
+
+    pub(crate) fn instant(rows: &Rows) -> Self {
+        Self {
+            latency: Duration::ZERO,
+            ..Self::new(rows)
         }
     }
 
@@ -58,7 +67,7 @@ impl Link {
     }
 
     async fn reach(&self, key: &str) -> Result<(), Failure> {
-        sleep(LATENCY).await;
+        sleep(self.latency).await;
         match *self.blocked.lock().unwrap() {
             Some(prefix) if key.starts_with(prefix) => Err(Failure::unavailable("blocked")),
             _ => Ok(()),

@@ -5,25 +5,20 @@
     reason = "tokio's clock is the simulation's true time"
 )]
 
-use std::{
-    ops::Range,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{ops::Range, time::Duration};
 
 use leasehold::{
     Client, ErrorKind, JobCall, JobEnding, RunError,
     backend::{
-        CallContext, Cursor, Failure,
         memory::Memory,
-        register::{
-            Change, Found, Properties, Register, RegisterStore, ScannedKeys, Settings, Written,
-        },
+        register::{RegisterStore, Settings},
     },
     clock::Clock,
     random::Random,
 };
 use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::job_records::{Link, Rows};
 
 mod holds;
 mod verdicts;
@@ -31,58 +26,12 @@ mod verdicts;
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// One row of a database: its version, its text, and when it was written.
-#[derive(Clone, Debug, Default)]
-struct Row(Arc<Mutex<Option<(u64, String, Instant)>>>);
-
-impl Register for Row {
-    type Version = u64;
-
-    fn properties(&self) -> Properties {
-        Properties::new("row")
-    }
-
-    async fn read(&self, _: &CallContext, _: &str) -> Result<Option<Found<u64>>, Failure> {
-        let row = self.0.lock().unwrap().clone();
-        Ok(row.map(|(version, text, at)| Found {
-            version,
-            text,
-            age: Some(at.elapsed()),
-            floor: 0,
-        }))
-    }
-
-    async fn write(
-        &self,
-        _: &CallContext,
-        changes: &[Change<'_, u64>],
-    ) -> Result<Written<u64>, Failure> {
-        let mut row = self.0.lock().unwrap();
-        let version = row.as_ref().map(|row| row.0);
-        if version != changes[0].seen.copied() {
-            return Ok(Written::Changed);
-        }
-        let next = version.unwrap_or(0) + 1;
-        *row = Some((next, changes[0].text.into(), Instant::now()));
-        Ok(Written::Done(vec![Some(next)]))
-    }
-
-    async fn scan(
-        &self,
-        _: &CallContext,
-        _: &str,
-        _: Option<&Cursor>,
-    ) -> Result<ScannedKeys<Self::Version>, Failure> {
-        Ok((Vec::new(), None))
-    }
-}
-
 #[derive(Clone)]
 enum Store {
     /// Expires leases by its own clock, as Redis does.
     Memory(Memory),
     /// Leaves expiry to the clients, as PostgreSQL, MySQL and buckets do.
-    Register(Row),
+    Register(Rows),
 }
 
 impl Store {
@@ -91,14 +40,14 @@ impl Store {
         let builder = Client::builder().random(Random::seeded(seed));
         let client = match self {
             Self::Memory(memory) => builder.build(memory.clone()),
-            Self::Register(row) => {
+            Self::Register(rows) => {
                 let clock = Clock::virtual_time();
                 clock.leap(wall);
                 let settings = Settings::new()
                     .with_clock(clock)
                     .with_random(Random::seeded(!seed))
                     .with_machine(&seed.to_string());
-                builder.build(RegisterStore::new(row.clone(), settings))
+                builder.build(RegisterStore::new(Link::instant(rows), settings))
             }
         };
         client.unwrap()
@@ -260,7 +209,7 @@ impl Schedule {
 async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
     for store in [
         Store::Memory(Memory::new()),
-        Store::Register(Row::default()),
+        Store::Register(Rows::default()),
     ] {
         let schedule = Schedule {
             store,
@@ -333,7 +282,7 @@ async fn unaligned_runs_start_a_period_apart_and_no_due_call_is_skipped() {
     for seed in 0..if leasehold_tests::is_deep() { 8 } else { 2 } {
         for retry in [false, true] {
             play_unaligned(Store::Memory(Memory::new()), seed, retry).await;
-            play_unaligned(Store::Register(Row::default()), seed, retry).await;
+            play_unaligned(Store::Register(Rows::default()), seed, retry).await;
         }
     }
 }

@@ -94,7 +94,7 @@ fn check_with(row: &str, measure: impl Fn(&str, &str, u64) -> Result<u32, String
 fn check(row: &str, network: &Network, url: &str) {
     check_with(row, |name, flags, quiet| {
         run(network, url, name, 0)?;
-        if flags.contains("--cron") {
+        if !flags.is_empty() {
             run(network, url, &format!("leasehold-run.{name}"), 0)?;
         }
         run(network, url, &format!("{name} {flags}"), quiet)

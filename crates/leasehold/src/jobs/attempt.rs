@@ -223,7 +223,7 @@ impl Call<'_> {
         Ok(is_removed)
     }
 
-    /// A host that uses a period writes no marker, so the time of its grant decides.
+    /// A host that uses a period writes no marker of an occurrence, so the time of its grant decides.
     fn run_of(
         &self,
         sighting: &Sighting,

@@ -11,6 +11,7 @@ use jiff::{
     tz::{self, TimeZone, TimeZoneDatabase},
 };
 
+pub(super) use super::span;
 use super::{holder::enclosing_owners, skip::JobSkip};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -333,11 +334,6 @@ impl Calendar {
         time.unwrap_or(Timestamp::MAX)
             .to_zoned_datetime(self.zone.clone())
     }
-}
-
-/// The time from `start` to `end`; zero if `end` is earlier.
-pub(crate) fn span(start: SystemTime, end: SystemTime) -> Duration {
-    end.duration_since(start).unwrap_or_default()
 }
 
 fn find_zone(name: &str) -> Result<TimeZone> {

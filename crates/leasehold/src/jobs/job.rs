@@ -27,7 +27,9 @@ use crate::{
 /// and the name stays taken for half a period (at most a year), however short the job is. All calls
 /// for one period must arrive within half a period, less one TTL; `docs/job-rules.md` has the
 /// details for each store. A TTL that leaves no tolerance is logged as a warning. For interval
-/// timers, which share no schedule, use [`unaligned`](Self::unaligned).
+/// timers, which share no schedule, use [`unaligned`](Self::unaligned). However the hosts call, N
+/// periods give at most N + 1 runs. The client must also be allowed to use the lock
+/// `leasehold-run.NAME`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -238,7 +240,7 @@ impl OncePer {
         let call = match &self.timing {
             &Timing::Period(period) => {
                 self.refuse_nested_call().await?;
-                period::Call { job: self, period }.acquire().await
+                Box::pin(period::Call { job: self, period }.acquire()).await
             }
             #[cfg(feature = "cron")]
             Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire()).await,
@@ -265,7 +267,7 @@ impl OncePer {
     ///
     /// # Cancel safety
     ///
-    /// Not safe: the finished run's hold may be gone, so that a late host runs the job again.
+    /// Not safe: the finished run's hold may be gone, so that only its run marker stops a late host.
     pub async fn call_now(&self) -> Result<JobGuard> {
         self.refuse_enclosing_run().await?;
         let run = match &self.timing {
@@ -305,7 +307,11 @@ impl OncePer {
                 return Ok(None);
             }
             match &self.timing {
-                &Timing::Period(period) => Ok(Some(self.plan(period, false))),
+                &Timing::Period(period) => {
+                    let call = period::Call { job: self, period };
+                    let due = call.due(client.clock().now()).await?;
+                    Ok(due.map(|_| self.plan(period, false)))
+                }
                 #[cfg(feature = "cron")]
                 Timing::Cron(cron) => occurrence::Call::new(self, cron)?.plan_if_due().await,
             }

@@ -1,4 +1,4 @@
-//! The evidence that an occurrence of a cron job has started: readers of a companion name.
+//! The evidence that an occurrence or a period of a job has started: readers of a companion name.
 //!
 //! A marker is written under the job's lock, before the work starts. It blocks nothing, so it can
 //! outlast its occurrence without delaying the next. Unlike a record, it decides who runs.
@@ -22,21 +22,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     channel::{Flush, RunChannel},
-    cron::{Cron, span},
     pause::JobPause,
+    span,
     wire::{self, MARKER_PREFIX, MARKER_VERSION, MAX_MILLIS, ScheduleId},
     writer::Writer,
 };
 use crate::{
     backend::Failure,
-    driver::{Shared, caller::Caller, observer::Observer},
+    driver::{Shared, caller::Caller, millis, observer::Observer},
     error::{Error, ErrorKind, Result},
 };
 
 /// What a run says about its occurrence.
 #[derive(Clone, Debug)]
 pub(crate) struct Marker {
+    /// For a job with a period, when this one was due.
     pub(crate) occurrence: SystemTime,
+    /// `None` for a cron job.
+    pub(crate) period: Option<Duration>,
+    /// How much longer the store keeps it; zero until it is read.
+    pub(crate) remaining: Duration,
     /// That of the job's lock, which tells whose run a holder is.
     pub(crate) token: FencingToken,
     /// Whether the occurrence is used up even for callers that retry failures.
@@ -48,18 +53,36 @@ pub(crate) struct Marker {
     /// The digest of the command, if it is a crontab's line.
     pub(crate) command: Option<u16>,
     /// Set if it stands for a pause instead of a run.
+    #[cfg_attr(not(feature = "cron"), allow(dead_code))]
     pub(crate) pause: Option<JobPause>,
 }
 
 impl Marker {
+    /// That of the run under `caller`, which starts now.
+    pub(super) fn new(caller: &Caller, occurrence: SystemTime, is_final: bool) -> Self {
+        Self {
+            occurrence,
+            period: None,
+            remaining: Duration::ZERO,
+            token: caller.lock().lifecycle.token(),
+            is_final,
+            started: caller.driver.shared.clock.wall(),
+            schedule: None,
+            command: None,
+            pause: None,
+        }
+    }
+
     fn label(&self) -> Label {
         let kind = if self.is_final { "final" } else { "attempt" };
-        let [occurrence, started] =
-            [self.occurrence, self.started].map(|it| span(UNIX_EPOCH, it).as_secs());
-        let token = self.token.get();
-        let mut text = format!(
-            "{MARKER_VERSION},{kind},occurrence={occurrence},token={token},started={started}"
-        );
+        let [due, started] = [self.occurrence, self.started].map(|it| span(UNIX_EPOCH, it));
+        // Clients that know only occurrences ignore a label without that field.
+        let claim = match self.period {
+            Some(period) => format!("due={},period={}", millis(due), millis(period)),
+            None => format!("occurrence={}", due.as_secs()),
+        };
+        let (token, started) = (self.token.get(), started.as_secs());
+        let mut text = format!("{MARKER_VERSION},{kind},{claim},token={token},started={started}");
         text.extend(self.command.map(|it| format!(",command={it:04x}")));
         if let Some(schedule) = &self.schedule {
             schedule.write(&mut text);
@@ -68,10 +91,11 @@ impl Marker {
     }
 
     /// The label of a pause that is set at `started`, for the occurrences from `first` to `last`.
+    #[cfg(feature = "cron")]
     pub(super) fn pause_label(
         [started, first, last]: [Duration; 3],
         user: Option<&str>,
-        cron: Option<&Cron>,
+        cron: Option<&super::Cron>,
     ) -> Label {
         let mut text = format!(
             "{MARKER_VERSION},pause,occurrence={},token={},started={},first={}",
@@ -96,6 +120,8 @@ impl Marker {
         let number = |key: &str| wire::field(&fields, key)?.parse::<u64>().ok();
         let time = |key: &str| UNIX_EPOCH.checked_add(Duration::from_secs(number(key)?));
         let seconds = |key: &str| Some(Duration::from_secs(number(key)?.min(MAX_MILLIS / 1000)));
+        let exact = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
+        let period = exact("period=");
         let user = wire::field(&fields, "user=");
         let pause = (seconds("first=").zip(seconds("occurrence=")))
             .filter(|_| fields.contains(&"pause"))
@@ -104,7 +130,12 @@ impl Marker {
             wire::field(&fields, "schedule=").map(|it| ScheduleId::new(&it.replace(';', ",")));
         Some(Self {
             pause,
-            occurrence: time("occurrence=")?,
+            occurrence: match period {
+                Some(_) => UNIX_EPOCH + exact("due=")?,
+                None => time("occurrence=")?,
+            },
+            period,
+            remaining: holder.remaining.unwrap_or(Duration::MAX),
             token: FencingToken::new(number("token=")?).ok()?,
             is_final: !fields.contains(&"attempt"),
             started: time("started=").unwrap_or(UNIX_EPOCH),
@@ -115,9 +146,12 @@ impl Marker {
     }
 }
 
-/// The markers of one job.
+/// The markers of one job with this period, or with a cron schedule. It ignores all others.
 #[derive(Clone)]
-pub(crate) struct Markers(Writer);
+pub(crate) struct Markers {
+    writer: Writer,
+    period: Option<Duration>,
+}
 
 /// The marker of a run that has its lock, and may not have started yet.
 pub(crate) struct OwnMarker {
@@ -132,7 +166,16 @@ pub(crate) struct OwnMarker {
 impl Markers {
     pub(crate) fn new(shared: &Arc<Shared>, job: &Name, ttl: Ttl) -> Result<Self> {
         let name = wire::companion(MARKER_PREFIX, job)?;
-        Ok(Self(Writer::new(shared, name, ttl)))
+        let writer = Writer::new(shared, name, ttl);
+        Ok(Self {
+            writer,
+            period: None,
+        })
+    }
+
+    pub(super) const fn with_period(mut self, period: Duration) -> Self {
+        self.period = Some(period);
+        self
     }
 
     pub(crate) async fn read(&self) -> Result<Vec<Marker>> {
@@ -141,22 +184,30 @@ impl Markers {
     }
 
     pub(super) async fn read_with_owners(&self) -> Result<Vec<(Owner, Marker)>> {
-        let status = self.0.read().await.map_err(|it| self.error(it))?;
+        let status = self.writer.read().await.map_err(|it| self.error(it))?;
         let parse = |holder: &Holder| holder.owner().zip(Marker::of(holder));
-        Ok(status.holders.iter().filter_map(parse).collect())
+        let markers = status.holders.iter().filter_map(parse);
+        Ok(markers.filter(|it| it.1.period == self.period).collect())
     }
 
     /// Stores a pause's `label`, and only then removes the `replaced` ones. Returns its owner.
+    #[cfg(feature = "cron")]
     pub(super) async fn replace(
         &self,
         label: &Label,
         retention: Duration,
         replaced: &[&Owner],
     ) -> Result<Owner> {
-        let owner = self.0.owner(label);
-        let stored = self.0.store(&owner, retention.min(Ttl::MAX_HOLD)).await;
+        let owner = self.writer.owner(label);
+        let stored = self
+            .writer
+            .store(&owner, retention.min(Ttl::MAX_HOLD))
+            .await;
         stored.map_err(|it| self.error(it))?;
-        self.0.remove(replaced).await.map_err(|it| self.error(it))?;
+        self.writer
+            .remove(replaced)
+            .await
+            .map_err(|it| self.error(it))?;
         Ok(owner)
     }
 
@@ -169,10 +220,14 @@ impl Markers {
         until: SystemTime,
         (run, flush): (&Arc<RunChannel>, &Flush),
     ) -> Arc<OwnMarker> {
-        let retention = span(self.0.shared.clock.wall(), until);
+        let retention = span(self.writer.shared.clock.wall(), until);
+        let marker = Marker {
+            period: self.period,
+            ..marker
+        };
         let own = Arc::new(OwnMarker {
             markers: self.clone(),
-            owner: self.0.owner(&marker.label()),
+            owner: self.writer.owner(&marker.label()),
             marker,
             retention: retention.min(Ttl::MAX_HOLD),
             finalized: CancellationToken::new(),
@@ -185,13 +240,13 @@ impl Markers {
     }
 
     fn error(&self, failure: Failure) -> Error {
-        let name = self.0.name.as_str();
-        let error = self.0.shared.error(failure).with_lock_name(name);
+        let name = self.writer.name.as_str();
+        let error = self.writer.shared.error(failure).with_lock_name(name);
         match error.kind() {
             ErrorKind::Denied => error.with_hint(format!(
-                "a cron job notes its runs under the lock {name}: allow this client to use it"
+                "a job notes its runs under the lock {name}: allow this client to use it"
             )),
-            ErrorKind::Busy => error.with_hint("a cron job needs this name: free it"),
+            ErrorKind::Busy => error.with_hint("a job needs this name: free it"),
             _ => error,
         }
     }
@@ -204,7 +259,7 @@ impl OwnMarker {
         let Self { markers, owner, .. } = self;
         let has_joined = AtomicBool::new(false);
         let join = || async {
-            let joined = markers.0.join(owner, Some(self.retention)).await;
+            let joined = markers.writer.join(owner, Some(self.retention)).await;
             has_joined.store(true, Ordering::Relaxed);
             let missing = || Failure::unavailable("the run's marker was not stored");
             let grant = joined.and_then(|it| it.ok_or_else(missing));
@@ -227,12 +282,12 @@ impl OwnMarker {
 
     /// Removes the marker of a run that was never delivered. A release cannot overtake the write.
     pub(crate) async fn cancel(&self) -> Result<(), Failure> {
-        self.markers.0.release(&self.owner, None).await
+        self.markers.writer.release(&self.owner, None).await
     }
 
     /// Removes the marker of work that never started, with retries.
     pub(super) async fn remove(&self) {
-        let writer = &self.markers.0;
+        let writer = &self.markers.writer;
         let owners = [&self.owner];
         writer.retry(|| writer.remove(&owners)).await;
     }
@@ -243,7 +298,7 @@ impl OwnMarker {
     }
 
     async fn follow(self: Arc<Self>, run: Arc<RunChannel>, observer: Observer, flush: Flush) {
-        let shared = &self.markers.0.shared;
+        let shared = &self.markers.writer.shared;
         let ended = CancellationToken::new();
         let mut update = pin!(self.update(&run, &ended));
         let timeout = async {
@@ -264,7 +319,7 @@ impl OwnMarker {
     }
 
     async fn update(&self, run: &RunChannel, ended: &CancellationToken) {
-        let writer = &self.markers.0;
+        let writer = &self.markers.writer;
         let owner = &self.owner;
         let is_kept = |it: Run| it.marker() != MarkerAction::Cancel;
         let is_final = |it: Run| it.marker() == MarkerAction::Finalize;
@@ -299,13 +354,14 @@ impl OwnMarker {
     }
 
     /// Removes earlier attempts at this occurrence, which a job that keeps failing would pile up.
-    /// The first stays, in case this one is withdrawn.
+    /// The first stays, in case this one is withdrawn. Attempts at a period differ in their due time.
     async fn prune(&self) -> Result<(), Failure> {
         let mut attempts = Vec::new();
-        for holder in self.markers.0.read().await?.holders {
+        for holder in self.markers.writer.read().await?.holders {
             if let (Some(marker), Some(owner)) = (Marker::of(&holder), holder.owner())
                 && holder.kind == HolderKind::Kept
-                && (marker.occurrence, marker.is_final) == (self.marker.occurrence, false)
+                && (marker.period, marker.is_final) == (self.marker.period, false)
+                && (marker.period.is_some() || marker.occurrence == self.marker.occurrence)
                 && marker.token < self.marker.token
             {
                 attempts.push((marker.token, owner));
@@ -313,6 +369,17 @@ impl OwnMarker {
         }
         attempts.sort_by_key(|it| it.0);
         let owners: Vec<_> = attempts.iter().skip(1).map(|it| &it.1).collect();
-        self.markers.0.remove(&owners).await
+        self.markers.writer.remove(&owners).await
     }
+}
+
+/// The error for a `run` of `job` whose marker the store may have lost in a crash or a failover.
+pub(super) fn unconfirmed(run: &str, job: &str) -> Error {
+    let message = format!(
+        "{run} is unconfirmed: the store has restarted or failed over since, and may have \
+         forgotten it"
+    );
+    Error::new(ErrorKind::Busy, message)
+        .with_lock_name(job)
+        .with_hint("check the hosts' logs; if the job did not run, run it with --now")
 }

@@ -6,7 +6,7 @@
 //! | Which call runs it? | `job`, and from there `occurrence`, `period` or `manual` |
 //! | Who has its lock? | `holder` |
 //! | What does a busy lock mean for an occurrence? | `attempt` polls it, and `verdict` decides |
-//! | Has an occurrence started? | `markers` |
+//! | Has an occurrence or a period started? | `markers`; `cadence` works out when a period is due |
 //! | Is a call skipped by mistake? | `mistakes` |
 //! | Has an operator paused it? | `pausing` stores a `pause`, and `retention` keeps the record through it |
 //! | May a crontab's runner still start it? | `late` |
@@ -20,6 +20,8 @@
 //! | What were its last runs? | `history` |
 //! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
+
+use std::time::{Duration, SystemTime};
 
 #[cfg(feature = "cron")]
 pub use self::{
@@ -47,6 +49,7 @@ pub(crate) use self::{
 mod age;
 #[cfg(feature = "cron")]
 mod attempt;
+mod cadence;
 mod channel;
 #[cfg(feature = "cron")]
 mod claim;
@@ -59,7 +62,6 @@ mod job;
 #[cfg(feature = "cron")]
 mod late;
 mod manual;
-#[cfg(feature = "cron")]
 mod markers;
 #[cfg(feature = "cron")]
 mod mistakes;
@@ -87,3 +89,8 @@ mod state;
 mod verdict;
 mod wire;
 mod writer;
+
+/// The time from `start` to `end`; zero if `end` is earlier.
+pub(super) fn span(start: SystemTime, end: SystemTime) -> Duration {
+    end.duration_since(start).unwrap_or_default()
+}

@@ -1,8 +1,8 @@
 //! Decides which call runs an occurrence of a cron schedule.
 //!
 //! The job's lock keeps runs from overlapping, and [markers](super::markers) keep an occurrence
-//! from starting twice. The lock's short minimum hold is for hosts that use a period, and so read
-//! no markers.
+//! from starting twice. The lock's short minimum hold is for hosts that use a period, and so
+//! ignore these markers.
 
 use std::{
     sync::Arc,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, JobEnding, Name, Ttl, backoff::Backoff, lifecycle::Event, run,
+    FencingToken, Holder, HolderKind, Name, Ttl, backoff::Backoff, lifecycle::Event,
 };
 
 use super::{
@@ -21,7 +21,7 @@ use super::{
     guard::{JobCall, JobGuard},
     job::OncePer,
     manual,
-    markers::{Marker, Markers, OwnMarker},
+    markers::{Marker, Markers, OwnMarker, unconfirmed},
     recorder::Recorder,
     review::Review,
     skip::JobSkip,
@@ -272,13 +272,7 @@ impl<'a> Call<'a> {
     fn may_be_forgotten(&self, occurrence: &Occurrence, lost_before: SystemTime) -> Option<Error> {
         (occurrence.at < lost_before && !self.job.retry_failed).then(|| {
             let at = self.cron.local_time(occurrence.at);
-            let message = format!(
-                "the run of {at} is unconfirmed: the store has restarted or failed over since, and \
-                 may have forgotten it"
-            );
-            Error::new(ErrorKind::Busy, message)
-                .with_lock_name(self.spec.name.as_str())
-                .with_hint("check the hosts' logs; if the job did not run, run it with --now")
+            unconfirmed(&format!("the run of {at}"), self.spec.name.as_str())
         })
     }
 
@@ -329,12 +323,7 @@ impl<'a> Call<'a> {
         let mut guard = Guard::new(caller);
         let recorder = plan.and_then(|plan| Recorder::new(&guard, plan));
         let recorder = recorder.map(|it| it.with_review(review));
-        let state = RunState::attach(&mut guard, run, claim, recorder);
-        // A loss before the delivery removes the marker, so the work must not start after one.
-        if let Err(lost) = guard.check() {
-            state.report(&guard.caller, run::Event::End(JobEnding::NotStarted(None)));
-            return Err(lost);
-        }
+        let state = RunState::attach(&mut guard, run, claim, recorder)?;
         Ok((state, guard))
     }
 
@@ -424,13 +413,9 @@ impl<'a> Call<'a> {
 
     fn marker(&self, caller: &Caller, occurrence: &Occurrence, is_final: bool) -> Marker {
         Marker {
-            occurrence: occurrence.at,
-            token: caller.lock().lifecycle.token(),
-            is_final,
-            started: self.job.terms.client.clock().wall(),
             schedule: Some(ScheduleId::new(&self.cron.to_string())),
             command: self.job.command,
-            pause: None,
+            ..Marker::new(caller, occurrence.at, is_final)
         }
     }
 }

@@ -226,7 +226,7 @@ impl Snapshot {
         (at < first && !is_used_up && self.is_known()).then_some(at)
     }
 
-    /// The calls of a job with a period read no markers, so they would not obey a pause.
+    /// A job with a period ignores the markers of cron jobs, so it would not obey a pause.
     fn refuse_period(&self) -> Result<()> {
         if self.record.as_ref().is_none_or(|it| it.cron.is_some()) {
             return Ok(());

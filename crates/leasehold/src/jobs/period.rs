@@ -1,24 +1,35 @@
-//! Decides which call runs a job that has a period. The lock's minimum hold is the only evidence.
+//! Decides which call runs a job that has a period.
+//!
+//! The lock's minimum hold keeps two runs apart without any clock, and [markers](super::cadence)
+//! limit their rate.
 
-use std::time::Duration;
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
-use leasehold_core::{Holder, HolderKind, Ttl};
+use leasehold_core::{Holder, HolderKind, Instant, Ttl, lifecycle::Event};
 
 use super::{
+    cadence::Cadence,
+    channel::{Flush, RunChannel},
     guard::{JobCall, JobGuard},
     holder::{current_holder, has_heartbeat, longest_lifetime},
     job::OncePer,
     manual,
+    markers::{Marker, Markers, OwnMarker, unconfirmed},
     recorder::Recorder,
     skip::JobSkip,
     state::{Claim, RunState},
 };
 use crate::{
     backend::common::warnings,
+    driver::{acquire::acquire, caller::Caller, release},
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    terms,
 };
+
+const WHEN: &str = "in this period";
 
 /// One call of a job with a period.
 pub(super) struct Call<'a> {
@@ -43,17 +54,19 @@ impl Call<'_> {
         let client = &self.job.terms.client;
         let mut ask = self.job.lock_spec()?;
         self.check_schedule(ask.ttl.get())?;
-        // A store without a minimum hold is sent one all the same, and rejects it.
-        let defers = self.job.retry_failed && client.capabilities().min_hold;
         let clock = client.clock();
         let (began, mut waited) = (clock.now(), Duration::ZERO);
         let mut previous = None;
         loop {
-            let hold = self.hold(waited);
-            ask.min_hold = Some(hold).filter(|hold| !defers && !hold.is_zero());
             let looked = clock.now();
-            let busy = match terms::take(client, &ask, Duration::ZERO).await {
-                Ok(guard) => return Ok(JobCall::Run(self.start(guard, Some(hold)))),
+            // Before the lock, or a call that is due could take this one for the period's run.
+            let Some(due) = self.due(began).await? else {
+                return Ok(JobCall::Skipped(JobSkip::already_started(WHEN)));
+            };
+            let hold = self.hold(waited);
+            ask.min_hold = Some(hold).filter(|hold| !self.job.retry_failed && !hold.is_zero());
+            let busy = match acquire(client.driver(), &ask, Duration::ZERO).await {
+                Ok(caller) => return self.claim(caller, due, hold, began).await,
                 Err(error) if error.kind() == ErrorKind::Busy => error,
                 Err(error) => return Err(error),
             };
@@ -97,21 +110,68 @@ impl Call<'_> {
         self.job.terms.client.require_jobs()?;
         let rest_of_hold = |kept: &Holder| self.rest_of_hold(kept);
         let caller = manual::take(&self.job.terms, spec, self.poll(), rest_of_hold).await?;
-        Ok(self.start(Guard::new(caller), None))
+        self.start(caller, self.job.new_run(true), None)
     }
 
-    /// `hold` is the minimum hold of a scheduled run, and `None` for a manual one.
-    fn start(&self, mut guard: Guard, hold: Option<Duration>) -> JobGuard {
-        let (job, manual) = (self.job, hold.is_none());
-        let plan = job.record.then(|| job.plan(self.period, manual));
+    /// When the period was due that a call would run, which `began` then; `None` if it is used up.
+    pub(super) async fn due(&self, began: Instant) -> Result<Option<SystemTime>> {
+        let markers = self.markers()?.read().await?;
+        let clock = self.job.terms.client.clock();
+        Ok(Cadence::new(self.period).due(&markers, clock.wall(), clock.now() - began))
+    }
+
+    /// Decides again under the lock. A grant that is not delivered leaves no minimum hold.
+    async fn claim(
+        &self,
+        caller: Caller,
+        due: SystemTime,
+        hold: Duration,
+        began: Instant,
+    ) -> Result<JobCall> {
+        let (job, cadence) = (self.job, Cadence::new(self.period));
+        let clock = job.terms.client.clock();
+        let (run, flush) = job.new_run(false);
+        let marker = Marker::new(&caller, due, !job.retry_failed);
+        let own = (self.markers()?).prepare(&caller, marker, cadence.expiry(due), (&run, &flush));
+        let (others, lost_before) = own.write().await?;
+        let now = clock.wall();
+        let is_forgotten = |it| !job.retry_failed && cadence.may_be_forgotten(&others, now, it);
+        let refusal = if cadence.due(&others, now, clock.now() - began).is_none() {
+            Ok(JobCall::Skipped(JobSkip::already_started(WHEN)))
+        } else if lost_before.is_some_and(is_forgotten) {
+            Err(unconfirmed("this period's run", job.terms.name()))
+        } else {
+            return self
+                .start(caller, (run, flush), Some((hold, own)))
+                .map(JobCall::Run);
+        };
+        // Both are retried in the background.
+        let _ = own.cancel().await;
+        let _ = release::release(&caller).await;
+        refusal
+    }
+
+    /// A scheduled run has a `claim`: its minimum hold and its marker.
+    fn start(
+        &self,
+        caller: Caller,
+        run: (Arc<RunChannel>, Flush),
+        claim: Option<(Duration, Arc<OwnMarker>)>,
+    ) -> Result<JobGuard> {
+        caller.apply(Event::Check)?;
+        let (job, mut guard) = (self.job, Guard::new(caller));
+        let plan = job.record.then(|| job.plan(self.period, claim.is_none()));
         let recorder = plan.and_then(|plan| Recorder::new(&guard, plan));
-        let state = RunState::attach(
-            &mut guard,
-            job.new_run(manual),
-            Claim::Period(hold),
-            recorder,
-        );
-        JobGuard::new(&job.terms.client, state, guard, Vec::new())
+        let state = RunState::attach(&mut guard, run, Claim::Period(claim), recorder)?;
+        Ok(JobGuard::new(&job.terms.client, state, guard, Vec::new()))
+    }
+
+    fn markers(&self) -> Result<Markers> {
+        let (client, spec) = (&self.job.terms.client, self.job.lock_spec()?);
+        client.require_jobs()?;
+        client.driver().check_accepting()?;
+        let markers = Markers::new(&client.driver().shared, &spec.name, spec.ttl)?;
+        Ok(markers.with_period(Cadence::new(self.period).period))
     }
 
     /// A hold that outlasts its period makes every call miss, so it fails the job's check too.
@@ -287,7 +347,6 @@ impl Call<'_> {
 }
 
 fn skip(holder: Option<Holder>) -> JobSkip {
-    const WHEN: &str = "in this period";
     match holder.filter(|it| it.kind != HolderKind::Kept) {
         Some(holder) => JobSkip::taken(WHEN, holder),
         None => JobSkip::already_started(WHEN),

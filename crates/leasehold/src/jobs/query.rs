@@ -28,8 +28,8 @@ const RECORDS: Check = Check::new(
 
 const MARKERS: Check = Check::new(
     "run markers",
-    "cron jobs fail without them",
-    "allow this client to use the lock leasehold-run.NAME for each cron job, and \
+    "scheduled jobs fail without them",
+    "allow this client to use the lock leasehold-run.NAME for each job, and \
      leasehold-run.leasehold-doctor for this check",
 );
 

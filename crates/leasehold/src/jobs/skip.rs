@@ -21,7 +21,7 @@ pub enum SkipReason {
     /// A run marker, or the minimum hold of a period, shows that the job has started.
     AlreadyStarted,
     /// The holder of the job's lock counts as the run, although no marker proves it. That is how a
-    /// running job with a period looks, but also an operator's lease or another lock library.
+    /// run of another schedule looks, but also an operator's lease or another lock library.
     Taken,
     /// An earlier run or another holder is in the way, and the job
     /// [skips a busy lock](crate::OncePer::with_skip_if_busy). Nobody has run the occurrence.

@@ -2,12 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-#[cfg(feature = "cron")]
-use leasehold_core::run::MarkerAction;
-use leasehold_core::{lifecycle, run::Event};
+use leasehold_core::{
+    JobEnding, lifecycle,
+    run::{Event, MarkerAction},
+};
 
 use super::{
     channel::{Flush, RunChannel},
+    markers::OwnMarker,
     recorder::Recorder,
 };
 use crate::{
@@ -25,10 +27,20 @@ pub(crate) struct RunState {
 
 /// What a run has claimed.
 pub(super) enum Claim {
-    /// With the minimum hold of a complete run. A manual run earns none.
-    Period(Option<Duration>),
+    /// With the minimum hold of a complete run, and the marker. A manual run has neither.
+    Period(Option<(Duration, Arc<OwnMarker>)>),
     #[cfg(feature = "cron")]
     Occurrence(super::claim::ClaimedOccurrence),
+}
+
+impl Claim {
+    fn marker(&self) -> Option<&OwnMarker> {
+        match self {
+            Self::Period(claim) => claim.as_ref().map(|it| &*it.1),
+            #[cfg(feature = "cron")]
+            Self::Occurrence(claim) => Some(&claim.marker),
+        }
+    }
 }
 
 impl RunState {
@@ -38,7 +50,7 @@ impl RunState {
         (channel, flush): (Arc<RunChannel>, Flush),
         claim: Claim,
         recorder: Option<Recorder>,
-    ) -> Arc<Self> {
+    ) -> Result<Arc<Self>> {
         if !guard.caller.driver.shared.settings.defers_delivery {
             channel.apply(Event::Deliver);
         }
@@ -52,7 +64,13 @@ impl RunState {
             claim,
             recorder,
         };
-        Arc::clone(guard.run.insert(Arc::new(state)))
+        let state = Arc::clone(guard.run.insert(Arc::new(state)));
+        // A loss before the delivery removes the marker, so the work must not start after one.
+        if let Err(lost) = guard.check() {
+            state.report(&guard.caller, Event::End(JobEnding::NotStarted(None)));
+            return Err(lost);
+        }
+        Ok(state)
     }
 
     /// Applies `event` to the run, and to the lock of `caller`.
@@ -63,7 +81,7 @@ impl RunState {
             return;
         }
         let hold = match &self.claim {
-            Claim::Period(hold) => *hold,
+            Claim::Period(claim) => claim.as_ref().map(|it| it.0),
             #[cfg(feature = "cron")]
             Claim::Occurrence(claim) => claim.completion_hold(&shared.clock),
         };
@@ -73,7 +91,6 @@ impl RunState {
     }
 
     /// Releases the job's own lock.
-    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
     pub(crate) async fn release(&self, caller: &Caller) -> Result<()> {
         let Some(retries) = self.channel.retries.get() else {
             return release::release(caller).await;
@@ -82,9 +99,8 @@ impl RunState {
         let timeout = shared.clock.now().after(shared.settings.call_timeout);
         // An outage can outlast the minimum hold, and a free lock without a final marker is retried.
         let marker = async {
-            #[cfg(feature = "cron")]
-            if let Claim::Occurrence(claim) = &self.claim {
-                retries.allow(claim.marker.finalized()).await;
+            if let Some(marker) = self.claim.marker() {
+                retries.allow(marker.finalized()).await;
             }
         };
         match release::release_after(caller, marker).await {
@@ -102,14 +118,12 @@ impl RunState {
     }
 
     /// Stores the ending of a detached run.
-    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
     pub(super) async fn finish_detached(&self, shared: &Shared) {
         let run = self.channel.get();
         let marker = async {
-            #[cfg(feature = "cron")]
-            if let (Claim::Occurrence(claim), MarkerAction::Remove) = (&self.claim, run.marker()) {
+            if let (Some(marker), MarkerAction::Remove) = (self.claim.marker(), run.marker()) {
                 let limit = shared.settings.call_timeout;
-                shared.clock.within(limit, claim.marker.remove()).await;
+                shared.clock.within(limit, marker.remove()).await;
             }
         };
         let record = async {

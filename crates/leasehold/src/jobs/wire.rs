@@ -16,7 +16,7 @@ pub(super) const PREFIX: &str = "leasehold-job.";
 
 const VERSION: &str = "job1";
 
-/// The companion name of a cron job's markers. It is as long as [`PREFIX`].
+/// The companion name of a job's markers. It is as long as [`PREFIX`].
 pub(super) const MARKER_PREFIX: &str = "leasehold-run.";
 
 pub(super) const MARKER_VERSION: &str = "run1";

@@ -224,14 +224,14 @@ async fn an_overrun_that_is_skipped_on_purpose_is_no_miss() {
             fleet.alert().await,
             Some((if is_quiet { 1 } else { 3 }, MINUTE * 15))
         );
-        assert_eq!(fleet.entries().await, 2);
+        assert_eq!(fleet.extra_entries().await, 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_dies_at_any_write_of_its_record_does_not_stay_running() {
     let mut crashes = 0;
-    for (requests, fleet) in (1..6).flat_map(|it| fleets().map(move |fleet| (it, fleet))) {
+    for (requests, fleet) in (1..7).flat_map(|it| fleets().map(move |fleet| (it, fleet))) {
         let process = fleet.process(fleet.now());
         let hourly = process.client.lock("job").once_per(HOUR).with_record(true);
         let _guard = hourly.call().await.unwrap().into_run().unwrap();

@@ -35,13 +35,15 @@ async fn a_cron_call_tells_a_run_from_a_pause_and_a_passed_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_period_tells_a_finished_run_from_a_holder() {
+async fn a_period_tells_a_run_from_another_holder() {
     for fleet in fleets() {
         let hourly = || fleet.client().lock("job").once_per(HOUR);
         let run = start(&hourly(), false).await.unwrap().unwrap();
-        let owner = Some(run.guard().owner().to_string());
-        assert_eq!(reason(hourly()).await, (SkipReason::Taken, owner));
+        assert_eq!(reason(hourly()).await, (SkipReason::AlreadyStarted, None));
         run.finish(JobEnding::Succeeded).await.unwrap();
         assert_eq!(reason(hourly()).await, (SkipReason::AlreadyStarted, None));
+        let other = fleet.at(HOUR).await.lock("job").acquire().await.unwrap();
+        let owner = Some(other.owner().to_string());
+        assert_eq!(reason(hourly()).await, (SkipReason::Taken, owner));
     }
 }

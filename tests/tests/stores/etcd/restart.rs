@@ -53,7 +53,7 @@ async fn a_restart_does_not_cost_a_periodic_job_its_next_period() {
     cluster.kill(0);
     sleep(PERIOD).await;
     cluster.start_again(0);
-    assert_eq!(cluster.keys("lock/").len(), 3);
+    assert_eq!(cluster.keys("lock/").len(), 6, "each job's hold and marker");
     for name in ["aligned", "unaligned"] {
         let (one, other) = tokio::join!(runs(name, PERIOD), runs(name, PERIOD));
         assert_ne!(one, other, "{name}");

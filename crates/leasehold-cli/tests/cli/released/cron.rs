@@ -1,8 +1,8 @@
-//! Hosts switch one at a time between the previous release with `--once-per`, and `--cron`.
+//! Hosts switch one at a time between the previous release with `--once-per`, and this one.
 
 use std::{
     thread,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use leasehold_testkit::on_deployments;
@@ -48,4 +48,31 @@ on_deployments! {
         let store = &Store::on(kind);
         switch(store, minute() + 1);
     };
+}
+
+on_deployments! {
+    #[ignore = "deep: takes half a minute, and needs the previous release"]
+    released_and_new_hosts_run_each_period_once_in_both_orders: jobs => |kind| share(&Store::on(kind));
+}
+
+fn share(store: &Store) {
+    let began = Instant::now();
+    for (period, old_is_first) in (0..).zip([true, false, false, true]) {
+        thread::sleep((Duration::from_secs(10) * period).saturating_sub(began.elapsed()));
+        for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
+            let cli = if is_old {
+                Cli::previous()
+            } else {
+                Cli::current()
+            };
+            let said = cli.ask(store, "run job --once-per 10s --ttl 4s -- echo ran");
+            assert_eq!(
+                (said.code(), &*said.stdout),
+                (0, output),
+                "{period} {is_old}: {said:?}"
+            );
+        }
+        let listing = Cli::previous().ask(store, "list").stdout;
+        assert!(!listing.contains("leasehold-run"), "{listing}");
+    }
 }

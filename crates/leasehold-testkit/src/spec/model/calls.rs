@@ -101,9 +101,11 @@ impl Model {
                             "unsupported" => !is_supported,
                             "busy" => step.call == Call::Adopt && self.may_be_marked(call),
                             "unavailable" | "ambiguous" | "closed" => self.may_fail(call, now),
-                            // A lock ended before a leader's value was published, or while a
-                            // multi-lock waited for the next.
-                            "lost" if step.kind == Kind::Leader => self.may_fail(call, now),
+                            // A lock ended before a leader's value or a job's marker was stored, or
+                            // while a multi-lock waited for the next.
+                            "lost" if step.kind == Kind::Leader || step.is_job() => {
+                                self.may_fail(call, now)
+                            }
                             "lost" => step.is_multi() && now >= call.began + step.wait,
                             _ => false,
                         };

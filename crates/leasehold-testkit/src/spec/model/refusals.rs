@@ -11,7 +11,13 @@ impl Model {
     pub(super) fn check_refusal(&self, call: &Begun, now: Ms, code: &str) -> Checked {
         let (step, id) = (&call.step, call.step.lock);
         let lock = &self.locks[&id];
-        let may_block = |it: &&Lock| it.meets(lock) && it.gone.is_none_or(|at| at >= call.began);
+        // A job's run marker outlasts its lock by up to two periods.
+        let marker = |it: &Lock| {
+            let is_same_job = step.is_job() && it.terms.is_job() && it.terms.hold == step.hold;
+            4 * step.hold * u64::from(is_same_job)
+        };
+        let may_block =
+            |it: &&Lock| it.meets(lock) && it.gone.is_none_or(|at| at + marker(it) >= call.began);
         let others = self.locks.values().filter(may_block);
         let mut modes: Vec<_> = others.map(|it| it.strongest_mode(call.began)).collect();
         modes.push(step.mode());
