@@ -1,5 +1,8 @@
 //! Job records, `leasehold jobs`, and running a job by hand.
 
+use std::time::Duration;
+
+use leasehold::blocking::Client;
 use leasehold_testkit::servers::{KubernetesServer, RedisServer};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -24,6 +27,7 @@ mod mistakes;
 #[cfg(feature = "serve")]
 mod on_call;
 mod pauses;
+mod periods;
 mod systemd;
 mod verdicts;
 
@@ -35,6 +39,13 @@ fn ask(store: &Store, line: &str) -> Said {
 fn start(store: &Store, options: &str, script: &str) -> Running {
     let line = format!("run job --once-per 1d {options} -- sh -c");
     store.start(line.split_whitespace().chain([script]))
+}
+
+/// Stores an entry of a record or a run marker, as an earlier run would have.
+fn plant(store: &Store, lock: &str, label: &str, lifetime: Duration) {
+    let client = Client::connect(&store.url()).unwrap();
+    let lock = client.rw_lock(lock).with_label(label).with_ttl(lifetime);
+    let _lease = lock.read().unwrap().into_lease().unwrap();
 }
 
 fn record(store: &Store) -> Value {

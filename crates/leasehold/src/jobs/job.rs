@@ -28,8 +28,7 @@ use crate::{
 /// for one period must arrive within half a period, less one TTL; `docs/job-rules.md` has the
 /// details for each store. A TTL that leaves no tolerance is logged as a warning. For interval
 /// timers, which share no schedule, use [`unaligned`](Self::unaligned). However the hosts call, N
-/// periods give at most N + 1 runs. The client must also be allowed to use the lock
-/// `leasehold-run.NAME`.
+/// periods give at most N + 1 runs, if the client may also use the lock `leasehold-run.NAME`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

@@ -244,7 +244,7 @@ impl Markers {
         let error = self.writer.shared.error(failure).with_lock_name(name);
         match error.kind() {
             ErrorKind::Denied => error.with_hint(format!(
-                "a job notes its runs under the lock {name}: allow this client to use it"
+                "a cron job notes its runs under the lock {name}: allow this client to use it"
             )),
             ErrorKind::Busy => error.with_hint("a job needs this name: free it"),
             _ => error,

@@ -115,7 +115,7 @@ impl Call<'_> {
 
     /// When the period was due that a call would run, which `began` then; `None` if it is used up.
     pub(super) async fn due(&self, began: Instant) -> Result<Option<SystemTime>> {
-        let markers = self.markers()?.read().await?;
+        let markers = unless_denied(self.markers()?.read().await)?;
         let clock = self.job.terms.client.clock();
         Ok(Cadence::new(self.period).due(&markers, clock.wall(), clock.now() - began))
     }
@@ -133,7 +133,7 @@ impl Call<'_> {
         let (run, flush) = job.new_run(false);
         let marker = Marker::new(&caller, due, !job.retry_failed);
         let own = (self.markers()?).prepare(&caller, marker, cadence.expiry(due), (&run, &flush));
-        let (others, lost_before) = own.write().await?;
+        let (others, lost_before) = unless_denied(own.write().await)?;
         let now = clock.wall();
         let is_forgotten = |it| !job.retry_failed && cadence.may_be_forgotten(&others, now, it);
         let refusal = if cadence.due(&others, now, clock.now() - began).is_none() {
@@ -343,6 +343,18 @@ impl Call<'_> {
 
     fn poll(&self) -> Duration {
         (self.period / 40).clamp(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+/// A client that may use only the job's own lock still has that lock's hold. Like a refused record,
+/// this is no warning, which cron would mail after every run.
+fn unless_denied<T: Default>(markers: Result<T>) -> Result<T> {
+    match markers {
+        Err(error) if error.kind() == ErrorKind::Denied => {
+            tracing::info!(target: "leasehold", %error, "run marker not used");
+            Ok(T::default())
+        }
+        markers => markers,
     }
 }
 

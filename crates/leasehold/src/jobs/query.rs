@@ -28,7 +28,7 @@ const RECORDS: Check = Check::new(
 
 const MARKERS: Check = Check::new(
     "run markers",
-    "scheduled jobs fail without them",
+    "cron jobs fail without them, and other jobs can run twice in a period",
     "allow this client to use the lock leasehold-run.NAME for each job, and \
      leasehold-run.leasehold-doctor for this check",
 );

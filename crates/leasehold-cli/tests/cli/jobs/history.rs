@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use leasehold_testkit::{on_deployments, platform::unshare};
 use serde_json::{Value, json};
 
-use super::{ask, start};
+use super::{ask, plant, start};
 use crate::kit::{Store, finish};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -21,15 +21,7 @@ pub(super) fn miss_and_fail(store: &Store) -> SystemTime {
     let start = (due - HOUR * 3).as_millis();
     let plan = format!("token=1,start={start},elapsed=2500,period=3600000,cron={cron} UTC");
     let label = format!("job1,succeeded,{plan}");
-    let old = [
-        "acquire",
-        "leasehold-job.job",
-        "--shared",
-        "--ttl=1h",
-        "--label",
-        &label,
-    ];
-    assert_eq!(store.ask(old).code(), 0);
+    plant(store, "leasehold-job.job", &label, HOUR);
     let run = [
         "run",
         "job",
@@ -84,7 +76,7 @@ fn a_job_with_a_period_has_no_due_times() {
     start(store, "", "true").end();
     start(store, "--now", "exit 3").end();
     let said = ask(store, "jobs --history -v");
-    let lines = Vec::from_iter(said.stdout.lines().skip(3));
+    let lines = Vec::from_iter(said.stdout.lines().skip(4));
     assert!(
         lines[0].starts_with("  STARTED") && lines[0].contains("FENCING TOKEN"),
         "{said:?}"

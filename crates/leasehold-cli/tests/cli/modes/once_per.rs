@@ -4,14 +4,10 @@ use std::{
     fs,
     os::unix::fs::PermissionsExt,
     thread,
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use leasehold_testkit::{
-    deployments::Kind,
-    on_deployments,
-    servers::{Data, RedisServer},
-};
+use leasehold_testkit::{deployments::Kind, on_deployments};
 use nix::sys::signal::Signal;
 
 use crate::kit::{Marker, Running, Said, Store, wait_until};
@@ -239,36 +235,6 @@ fn the_options_of_run_apply_to_a_periodic_job() {
     ] {
         let said = ask(&format!("run other {invalid} -- true"));
         assert_eq!(said.code(), 125, "{said:?}");
-    }
-}
-
-#[test]
-#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
-fn a_crash_of_redis_repeats_no_period_that_was_due_before_it() {
-    let mut server = RedisServer::start_with(&["--appendonly", "no", "--save", ""]);
-    let store = &Store::at(&server.url());
-    let now = UNIX_EPOCH.elapsed().unwrap();
-    // The markers of runs whose next periods were due a minute ago, and are due in ten.
-    for (job, minutes_ago) in [("due", 61), ("retried", 61), ("later", 50)] {
-        let due = (now - Duration::from_mins(minutes_ago)).as_millis();
-        let label = format!("run1,final,due={due},period=3600000,token=1");
-        let ttl = 90 - minutes_ago;
-        let marker = format!("acquire leasehold-run.{job} --shared --ttl {ttl}m --label {label}");
-        assert_eq!(store.ask(marker.split(' ')).code(), 0);
-    }
-    server.cli(&["SAVE"]);
-    let call = |job: &str| store.ask(format!("run {job} --once-per 1h -- echo").split(' '));
-    assert_eq!(call("due").stdout, "\n");
-    server.restart(Data::Kept);
-    for _ in 0..2 {
-        let said = call("due");
-        assert!(
-            said.code() == 124 && said.stderr.contains("unconfirmed"),
-            "{said:?}"
-        );
-    }
-    for job in ["due --now", "retried --retry-failed", "later"] {
-        assert_eq!(call(job).stdout, "\n", "{job}");
     }
 }
 
