@@ -23,6 +23,9 @@ pub struct Status {
     pub unlisted: usize,
     /// What each server says, where several vote; empty where one decides.
     pub nodes: Vec<NodeView>,
+    /// As [in a grant](crate::Grant::lost_before). A store may leave it out for a name that is not a
+    /// job's record or run marker.
+    pub lost_before: Option<Duration>,
 }
 
 impl Status {
@@ -35,6 +38,7 @@ impl Status {
             waiters,
             unlisted: 0,
             nodes: Vec::new(),
+            lost_before: None,
         }
     }
 
@@ -49,6 +53,13 @@ impl Status {
     #[must_use]
     pub fn with_nodes(mut self, nodes: Vec<NodeView>) -> Self {
         self.nodes = nodes;
+        self
+    }
+
+    /// The same from a store that may have [lost](Self::lost_before) earlier writes.
+    #[must_use]
+    pub const fn with_lost_before(mut self, lost_before: Option<Duration>) -> Self {
+        self.lost_before = lost_before;
         self
     }
 

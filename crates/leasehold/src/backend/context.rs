@@ -20,6 +20,7 @@ use super::register::permit::Permit;
 pub struct CallContext {
     priority: Priority,
     is_repeat: bool,
+    is_late_start: bool,
     lifetime: Option<Duration>,
     shortest_ttl: Option<Duration>,
     send_by: Option<Instant>,
@@ -45,6 +46,7 @@ impl CallContext {
     pub const NORMAL: &'static Self = &Self {
         priority: Priority::Normal,
         is_repeat: false,
+        is_late_start: false,
         lifetime: None,
         shortest_ttl: None,
         send_by: None,
@@ -62,6 +64,14 @@ impl CallContext {
     #[must_use]
     pub const fn is_repeat(&self) -> bool {
         self.is_repeat
+    }
+
+    /// Whether the call stores the run marker for a crontab's late start, which must never repeat a
+    /// run. A promoted replica then [reports a loss](super::Grant::lost_before) from now on, even if
+    /// no client has seen the failover.
+    #[must_use]
+    pub const fn is_late_start(&self) -> bool {
+        self.is_late_start
     }
 
     /// The timeout of a request for which the user has `configured` one. It is longer if a later
@@ -135,6 +145,13 @@ impl CallContext {
     pub(crate) fn repeated(&self) -> Self {
         Self {
             is_repeat: true,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn with_late_start(&self, is_late_start: bool) -> Self {
+        Self {
+            is_late_start,
             ..self.clone()
         }
     }

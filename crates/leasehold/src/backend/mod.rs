@@ -226,7 +226,9 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Who holds `name` and who waits for it.
     ///
-    /// Behaviour: changes nothing in the store.
+    /// Behaviour:
+    /// - changes nothing in the store
+    /// - a store that may have lost writes dates the loss in [`Status::lost_before`], as does a scan
     fn inspect<'a>(
         &'a self,
         cx: &'a CallContext,

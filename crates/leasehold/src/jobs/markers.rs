@@ -28,7 +28,7 @@ use super::{
     writer::Writer,
 };
 use crate::{
-    backend::Failure,
+    backend::{CallContext, Failure},
     driver::{Shared, caller::Caller, millis, observer::Observer},
     error::{Error, ErrorKind, Result},
 };
@@ -255,11 +255,18 @@ impl Markers {
 impl OwnMarker {
     /// Writes the marker. Returns those of other runs, and the time before which the store may have lost
     /// some. Both requests can be in flight together, because the job's lock keeps other writers out.
-    pub(crate) async fn write(&self) -> Result<(Vec<Marker>, Option<SystemTime>)> {
+    pub(crate) async fn write(
+        &self,
+        is_late_start: bool,
+    ) -> Result<(Vec<Marker>, Option<SystemTime>)> {
         let Self { markers, owner, .. } = self;
+        let cx = &CallContext::NORMAL.with_late_start(is_late_start);
         let has_joined = AtomicBool::new(false);
         let join = || async {
-            let joined = markers.writer.join(owner, Some(self.retention)).await;
+            let joined = markers
+                .writer
+                .join_in(cx, owner, Some(self.retention))
+                .await;
             has_joined.store(true, Ordering::Relaxed);
             let missing = || Failure::unavailable("the run's marker was not stored");
             let grant = joined.and_then(|it| it.ok_or_else(missing));

@@ -245,7 +245,7 @@ impl<'a> Call<'a> {
         // Whatever deadline another host has, it ends before the next occurrence.
         let until = occurrence.next + occurrence.skew;
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
-        let (mut others, lost_before) = own.write().await?;
+        let (mut others, lost_before) = own.write(self.job.is_late_start).await?;
         others.retain(|it| !self.abandoned.contains(&it.token));
         // After the read, because a pause before it could outlast the markers.
         let is_too_late = occurrence.is_past_deadline(self.job.terms.client.clock().wall());
@@ -293,7 +293,7 @@ impl<'a> Call<'a> {
         let (run, flush) = self.job.new_run(true);
         let marker = self.marker(&caller, &occurrence, false);
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
-        own.write().await?;
+        own.write(false).await?;
         let review = self.review(occurrence, markers);
         self.deliver(caller, (run, flush), own, review, true)
     }

@@ -133,7 +133,7 @@ impl Call<'_> {
         let (run, flush) = job.new_run(false);
         let marker = Marker::new(&caller, due, !job.retry_failed);
         let own = (self.markers()?).prepare(&caller, marker, cadence.expiry(due), (&run, &flush));
-        let (others, lost_before) = unless_denied(own.write().await)?;
+        let (others, lost_before) = unless_denied(own.write(false).await)?;
         let now = clock.wall();
         let is_forgotten = |it| !job.retry_failed && cadence.may_be_forgotten(&others, now, it);
         let refusal = if cadence.due(&others, now, clock.now() - began).is_none() {

@@ -65,9 +65,19 @@ impl Writer {
         owner: &Owner,
         min_hold: Option<Duration>,
     ) -> Result<Option<Grant>, Failure> {
+        self.join_in(CallContext::NORMAL, owner, min_hold).await
+    }
+
+    /// The same in the context `cx`.
+    pub(super) async fn join_in(
+        &self,
+        cx: &CallContext,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<Option<Grant>, Failure> {
         let mut request = Request::new(self.name.clone(), owner.clone(), Mode::Read, self.ttl);
         request.min_hold = min_hold;
-        let acquire = || self.call(self.shared.backend.acquire(CallContext::NORMAL, &request));
+        let acquire = || self.call(self.shared.backend.acquire(cx, &request));
         let grace_end = |answer: &Result<Attempt, Failure>| match answer {
             Ok(Attempt::InGrace { until }) => Some(*until),
             _ => None,
