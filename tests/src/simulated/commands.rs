@@ -46,8 +46,8 @@ impl Store {
                 Reply::Array(vec![bulk(seconds), bulk(micros)])
             }
             ("INFO", _) => bulk(format!(
-                "# Server\r\nredis_version:7.2.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n",
-                self.run
+                "# Server\r\nredis_version:7.2.0\r\nredis_mode:standalone\r\nrun_id:{}\r\n",
+                self.run.map_or("0".into(), |run| format!("{run:040x}"))
             )),
             ("TYPE", _) => Reply::Status(match self.get(key) {
                 None => "none",

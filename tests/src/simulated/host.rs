@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Breakage, Reply, Server, Store, Turn, resp};
+use super::{Breakage, Data, Reply, Server, Store, Turn, resp};
 
 /// The server's wall clock when the simulation begins: some day in 2026.
 const EPOCH_US: u64 = 1_780_000_000_000_000;
@@ -46,6 +46,7 @@ pub(super) struct Process {
     opened: u64,
     /// Which process this is.
     pub(super) run: u64,
+    hides_run_id: bool,
     /// The number of the last connection, in this process.
     last_id: i64,
     away_until: Instant,
@@ -83,7 +84,7 @@ impl Host {
     pub(super) fn new(clock: Clock, breakage: Option<Breakage>, turns: Turns) -> Self {
         let spare = SPARE.with_borrow_mut(Vec::pop);
         let now = Instant::now();
-        Self(Arc::new(Mutex::new(Process {
+        let mut process = Process {
             server: Some(spare.unwrap_or_default()),
             clock,
             drift: 0,
@@ -94,13 +95,19 @@ impl Host {
             connections: BTreeMap::new(),
             opened: 0,
             run: 1,
+            hides_run_id: false,
             last_id: 0,
             away_until: now,
             loading_until: now,
             paused_until: now,
             turns,
             setting: None,
-        })))
+        };
+        // It has been in use, so its first lock waits for no grace period.
+        for script in scripts().into_iter().filter(|it| it.warms()) {
+            process.load(script.text());
+        }
+        Self(Arc::new(Mutex::new(process)))
     }
 
     pub(super) fn process(&self) -> MutexGuard<'_, Process> {
@@ -149,10 +156,17 @@ impl Process {
 
     /// The data, as of now.
     pub(super) fn store(&mut self) -> MutexGuard<'_, Store> {
-        let (now_us, run) = (self.now_us(), self.run);
+        let (now_us, run) = (self.now_us(), (!self.hides_run_id).then_some(self.run));
         let mut store = self.server().store();
         (store.now_us, store.run) = (now_us, run);
         store
+    }
+
+    /// From now on it reports the run id 0. Its epoch key says that it was first used long ago.
+    pub(super) fn hide_run_id(&mut self) {
+        self.hides_run_id = true;
+        let epoch = Data::Text(b"0@1@1@0".into());
+        self.store().put(b"lock:{3560}~fence:epoch", epoch, None);
     }
 
     /// Runs a command outside of a script.
@@ -259,13 +273,14 @@ impl Process {
 
     /// Loads a script, with the mistake in it that the schedule is about; its hash.
     pub(super) fn load(&mut self, text: &str) -> String {
-        let shipped = scripts();
-        let known = shipped.iter().find(|script| script.text() == text);
-        let known = known.expect("only scripts that are shipped are run");
+        let shipped = scripts().into_iter().find(|script| script.text() == text);
+        let sha = match shipped {
+            Some(script) => script.sha().to_owned(),
+            None => redis::Script::new(text).get_hash().to_owned(),
+        };
         let broken = self.breakage.map(|breakage| breakage.apply(text));
         let text = broken.as_deref().unwrap_or(text);
         let function = self.server().compile(text);
-        let sha = known.sha().to_owned();
         self.scripts.insert(sha.clone(), function);
         sha
     }

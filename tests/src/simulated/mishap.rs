@@ -17,7 +17,7 @@ pub(super) enum Mishap {
     Stall(usize, Duration),
     /// The server saves its data.
     Snapshot,
-    /// A new process after so long, with the data that was saved last.
+    /// A new process after so long, with the data that was saved last, and without scripts.
     Crash(Duration),
     /// A new process.
     Restart {
@@ -30,12 +30,14 @@ pub(super) enum Mishap {
     },
 }
 
-/// A crash that loses some writes, in the first seconds of a schedule.
-pub(super) fn rollback(plan: &Plan) -> Vec<(Duration, Mishap)> {
+/// A crash that loses some writes or all, in the first seconds of a schedule.
+pub(super) fn rollback(plan: &Plan, loses_all: bool) -> Vec<(Duration, Mishap)> {
     let dice = Dice::new(plan.seed.rotate_left(31) ^ 0xc4a5);
     let saved = dice.millis(500);
     let crash = Mishap::Crash(dice.millis(1000));
-    vec![(saved, Mishap::Snapshot), (saved + dice.millis(700), crash)]
+    let snapshot = (!loses_all).then_some((saved, Mishap::Snapshot));
+    let crash = (saved + dice.millis(700), crash);
+    snapshot.into_iter().chain([crash]).collect()
 }
 
 /// What happens, and when.

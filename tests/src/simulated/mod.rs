@@ -80,8 +80,8 @@ pub struct Store {
     pub published: Vec<(Vec<u8>, Vec<u8>, i64)>,
     /// Somebody was to be told who does not listen.
     pub deaf: bool,
-    /// Which process this is.
-    pub run: u64,
+    /// Which process this is, if it tells.
+    pub run: Option<u64>,
     /// Memory is full.
     pub full: bool,
     /// It became a replica.

@@ -46,6 +46,10 @@ pub struct Setup {
     pub breakage: Option<Breakage>,
     /// Instead of the usual mishaps, the server crashes once and returns with older data.
     pub rolls_back: bool,
+    /// That crash leaves no data at all.
+    pub returns_empty: bool,
+    /// The server tells no run id, so only its empty script cache shows a new process.
+    pub hides_run_id: bool,
 }
 
 impl Setup {
@@ -62,13 +66,16 @@ impl Setup {
         let slowest = plan.call_timeout.as_millis() as u64 / 5;
         plan.faults.latency = plan.faults.latency.min(slowest);
         let mishaps = match self.rolls_back {
-            true => rollback(&plan),
+            true => rollback(&plan, self.returns_empty),
             false => mishaps(&plan),
         };
         let (expect, turns) = (expect(&plan, &mishaps), Turns::default());
         let outcome = sim::run_on(plan, &expect, self.mutant, |setting| {
             let mut shore = Shore::new(setting, self.breakage, Arc::clone(&turns));
             shore.mishaps.clone_from(&mishaps);
+            if self.hides_run_id {
+                shore.host.process().hide_run_id();
+            }
             shore
         });
         let turns = turns.lock().unwrap().clone();

@@ -20,16 +20,37 @@ const NOW: u64 = NOW_MS * 1000;
 /// Every client can reconnect in time, so a rollback admits no second holder.
 #[test]
 fn schedules_with_a_rollback_have_no_overlap() {
-    let setup = Setup {
-        rolls_back: true,
+    assert_no_overlap(Setup::default());
+}
+
+#[test]
+fn schedules_whose_server_returns_empty_have_no_overlap() {
+    assert_no_overlap(Setup {
+        returns_empty: true,
         ..Setup::default()
-    };
+    });
+}
+
+/// No client can tell the new process from the old one, except by its scripts.
+#[test]
+fn schedules_whose_server_tells_no_run_id_have_no_overlap() {
+    for returns_empty in [false, true] {
+        assert_no_overlap(Setup {
+            returns_empty,
+            hides_run_id: true,
+            ..Setup::default()
+        });
+    }
+}
+
+fn assert_no_overlap(mut setup: Setup) {
+    setup.rolls_back = true;
     let calm = Vec::from_iter((0..300).map(Plan::new).filter(Plan::is_calm));
     let play = |at: u64| setup.play(calm[usize::try_from(at).unwrap()].clone());
     // What the rollback has restored stays until it expires.
     let fails = |it: &Outcome| it.violations.iter().any(|it| it.check != Check::Leftover);
     if let Some(failed) = sim::find(0..calm.len() as u64, play, fails) {
-        panic!("{}", failed.report());
+        panic!("{setup:?}: {}", failed.report());
     }
 }
 

@@ -156,7 +156,8 @@ fn missing_rights_are_found_and_what_a_server_does_not_tell_is_unknown() {
     let all = ["ACL", "SETUSER", "guest", "on", ">p", "~*", "&*", "+@all"];
     server.cli(&[&all[..], &["-config", "-info"]].concat());
     let said = login("guest").ask(["doctor", "--json"]);
-    assert_eq!(complaints(&said), [""; 0]);
+    let complaints = complaints(&said);
+    std::assert_matches!(&complaints[..], [it] if it.starts_with("risk grace period: grant the user +info"));
     assert!(said.stdout.contains("\"verdict\":\"unknown\""), "{said:?}");
 }
 

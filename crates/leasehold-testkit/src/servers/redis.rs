@@ -8,11 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use leasehold::backend::redis::scripts;
 use tempfile::TempDir;
 
 use super::{Port, child_guard::ChildGuard, find, home, require, resp};
 
 /// A server of this test's own, with append-only persistence so that a restart can keep the data.
+///
+/// Its first lock does not wait for a grace period, unless it has been restarted or told `SCRIPT FLUSH`.
 #[derive(Debug)]
 pub struct RedisServer {
     program: PathBuf,
@@ -84,6 +87,10 @@ impl RedisServer {
             "{} does not start",
             server.program.display()
         );
+        for script in scripts().into_iter().filter(|it| it.warms()) {
+            // A server without this command counts as warm too.
+            let _ = server.try_cli(&["SCRIPT", "LOAD", script.text()]);
+        }
         server
     }
 

@@ -93,8 +93,8 @@ impl Failure {
 
     /// A call cannot wait for the end of the store's grace period.
     pub(crate) fn in_grace() -> Self {
-        let message = "the server has restarted or failed over, and grants no lock while the \
-                       holders restore theirs";
+        let message = "the server is new, has restarted or has failed over, and grants no lock \
+                       while the holders restore theirs";
         Self::unavailable(message).with_hint("retry in a few seconds")
     }
 

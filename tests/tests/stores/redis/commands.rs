@@ -134,8 +134,10 @@ async fn only_the_scripts_that_the_server_lacks_are_loaded() {
     let server = RedisServer::start();
     let loads = || calls_of(&server, &["script|load"]);
     super::peer::require_redis_7(&server, "to count subcommands");
-    server.cli(&["SCRIPT", "LOAD", scripts()[0].text()]);
-    let all = scripts().len() as u64;
+    server.cli(&["CONFIG", "RESETSTAT"]);
+    server.cli(&["SCRIPT", "LOAD", scripts()[1].text()]);
+    // The server has one set of the three acquire scripts, and the other set is not needed.
+    let all = scripts().len() as u64 - 6;
     connect(&server.url()).await;
     assert_eq!(loads(), all);
     cycle(&connect(&server.url()).await.lock("a")).await;

@@ -16,8 +16,9 @@ use tokio::{
 use super::peer::{LONG, SOON};
 use crate::common::{assert_error, connect, cycle, enqueue, until};
 
+pub(super) const EPOCH_KEY: &str = "lock:{3560}~fence:epoch";
 /// A busy machine may need longer than the default to reconnect.
-const SLOW_GRACE: &str = "?grace=6s";
+pub(super) const SLOW_GRACE: &str = "?grace=6s";
 
 /// A server that keeps only what `SAVE` has written, and has been used before.
 pub(super) async fn snapshotting() -> RedisServer {
@@ -28,9 +29,8 @@ pub(super) async fn snapshotting() -> RedisServer {
 }
 
 /// Whether the server's process follows one that may have lost locks; `None` before its first use.
-fn follows(server: &RedisServer) -> Option<bool> {
-    let key = server.cli(&["KEYS", "*~fence:epoch"]);
-    let epoch = server.cli(&["GET", &key]);
+pub(super) fn follows(server: &RedisServer) -> Option<bool> {
+    let epoch = server.cli(&["GET", EPOCH_KEY]);
     let fields = Vec::from_iter(epoch.split('@'));
     let is_current = fields.len() == 4 && server.cli(&["INFO", "server"]).contains(fields[0]);
     is_current.then(|| fields[2] == "1")
@@ -140,28 +140,6 @@ async fn live_holders_keep_their_permits_beside_restored_ones() {
     }
 }
 
-/// The snapshot has a reader and a permit that were released afterwards.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_shared_token_falls_after_a_crash() {
-    let mut server = snapshotting().await;
-    let client = connect(&(server.url() + SLOW_GRACE)).await;
-    let (book, pool) = (client.rw_lock("book"), client.semaphore("pool", 3));
-    let (book, pool) = (book.with_ttl(LONG), pool.with_ttl(LONG));
-    let share = async || [book.read().await.unwrap(), pool.acquire().await.unwrap()];
-    let release = async |[first, second]: [Guard; 2]| {
-        let tokens = [first.fencing_token(), second.fencing_token()];
-        tokio::try_join!(first.release(), second.release()).unwrap();
-        tokens
-    };
-    let restored = share().await;
-    server.cli(&["SAVE"]);
-    release(restored).await;
-    let lost = release(share().await).await;
-    server.restart(Data::Kept);
-    let next = release(share().await).await;
-    assert!(next[0] > lost[0] && next[1] > lost[1], "{lost:?}, {next:?}");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_in_a_grace_period_waits_for_no_other_lock() {
     let mut server = snapshotting().await;
@@ -232,9 +210,9 @@ async fn calls_succeed_across_a_grace_period() {
     drop((plain.unwrap(), both.unwrap()));
 }
 
-/// It holds nothing, but a holder that it has met may need longer to reconnect.
+/// The new server has the scripts, as after a failback, and no epoch key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_whose_call_goes_unanswered_is_a_witness() {
+async fn a_client_that_knew_another_process_begins_a_grace_period() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
     let proxy = Proxy::start(old.address()).await;
     let client = connect(&format!("redis://{}", proxy.address())).await;
@@ -362,28 +340,6 @@ async fn a_holder_from_a_former_primary_does_not_take_its_lock_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_server_that_no_outage_has_affected_has_no_grace_period() {
-    let mut server = RedisServer::start();
-    let client = connect(&server.url()).await;
-    client.list("").await.unwrap();
-    client.inspect("a").await.unwrap();
-    assert_eq!(follows(&server), None, "reads are no first use");
-    cycle(&client.lock("a")).await;
-    assert_eq!(follows(&server), Some(false));
-    server.cli(&["FLUSHALL"]);
-    cycle(&connect(&server.url()).await.lock("a")).await;
-    assert_eq!(follows(&server), Some(false), "after a flush");
-    // As a test suite does that keeps its client.
-    server.restart(Data::Lost);
-    until("it has reconnected", async || {
-        server.cli(&["CLIENT", "LIST"]).lines().count() > 1
-    })
-    .await;
-    cycle(&client.lock("a")).await;
-    assert_eq!(follows(&server), Some(false), "for an idle client");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_says_whether_locks_survive_a_crash() {
     let server = RedisServer::start();
     let verdict = async |options: &str| {
@@ -399,7 +355,7 @@ async fn doctor_says_whether_locks_survive_a_crash() {
     assert_eq!(verdict("").await, Verdict::Good);
     assert_eq!(verdict("?grace=0").await, Verdict::Risk);
     server.cli(&["ACL", "SETUSER", "default", "-info"]);
-    assert_eq!(verdict("").await, Verdict::Unknown);
+    assert_eq!(verdict("").await, Verdict::Risk);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -473,28 +429,4 @@ async fn a_lost_append_only_file_repeats_no_occurrence() {
         ErrorKind::Busy,
         "unconfirmed",
     );
-}
-
-/// The old primary keeps its connections open, and answers reads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_only_reads_notices_that_its_server_is_demoted() {
-    let old =
-        RedisServer::start_with(&["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]);
-    let (new, absent) = (RedisServer::start(), RedisServer::start());
-    absent.pause();
-    let proxy = Proxy::start(old.address()).await;
-    let holder = connect(&format!("redis://{}", proxy.address())).await;
-    let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
-    proxy.redirect(new.address());
-    old.cli(&[
-        "REPLICAOF",
-        "127.0.0.1",
-        &absent.address().port().to_string(),
-    ]);
-    until("the new server has the lock", async || {
-        let _ = holder.inspect("b").await;
-        new.cli(&["GET", "lock:a"])
-            .starts_with(guard.owner().as_str())
-    })
-    .await;
 }

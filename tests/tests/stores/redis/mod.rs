@@ -4,6 +4,7 @@
 
 mod access;
 mod cluster;
+mod cold;
 mod commands;
 pub(crate) mod cost;
 mod crash;
@@ -15,11 +16,14 @@ pub(crate) mod flush;
 mod full;
 mod health;
 mod loading;
+mod losses;
+mod moved;
 mod newcomers;
 mod notes;
 mod odd_names;
 pub(crate) mod peer;
 mod refused;
+mod releases;
 mod replicas;
 pub(crate) mod rollbacks;
 mod rotation;

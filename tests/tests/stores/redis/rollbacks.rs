@@ -64,7 +64,6 @@ fn repeated_rollbacks_to_one_snapshot_admit_no_second_holder() {
     crash(20, false, Data::Kept);
 }
 
-/// Each process is a witness, because one of its tasks always holds or waits.
 #[test]
 #[ignore = "deep: each crash takes several seconds"]
 fn emptied_servers_admit_no_second_holder() {

@@ -93,12 +93,6 @@ impl StallDetector {
         self.phase.load(Relaxed)
     }
 
-    /// Whether nothing has been read since the last write.
-    #[cfg(feature = "redis")]
-    pub(crate) fn is_silent(&self) -> bool {
-        self.traffic() % 2 == 1
-    }
-
     /// Probes sooner until the next response, for a lease that cannot spare the threshold.
     pub(crate) fn hurry(&self) {
         self.is_urgent.store(true, Relaxed);

@@ -7,11 +7,12 @@ use leasehold_core::{Attempt, FencingToken, Owner, Renewal, Request};
 use super::{
     Redis,
     batcher::BatchedOp,
+    config::Config,
     connection::Fault,
     findings,
     keys::Keys,
     reply::{self, grant},
-    script::{ACQUIRE, ACQUIRE_ALL, Call},
+    script::{Acquires, Call},
     wire,
 };
 use crate::{
@@ -29,6 +30,11 @@ impl Redis {
         self.batcher.settle(&request.owner).await;
         let giver = self.giver(cx, &request.name).await?;
         self.listen(&request.owner);
+        if cx.is_late_start() && self.router.recovery.is_some() {
+            let key = self.prefix().lock(&request.name);
+            let connection = self.servers.connection(cx, &key).await?;
+            Box::pin(connection.announce_late_start()).await?;
+        }
         let mut attempt = match self.take_free(cx, request).await? {
             Some(attempt) => attempt,
             None => {
@@ -80,7 +86,7 @@ impl Redis {
         };
         let reply = self
             .servers
-            .run(cx, &whole(request, keys, &channel))
+            .run(cx, &whole(&self.config, request, keys, &channel))
             .await?;
         let (attempt, now) = reply::attempt(&reply, request)?;
         if let Some(now) = now {
@@ -112,7 +118,7 @@ impl Redis {
                 .into());
         }
         let all: Vec<&str> = keys.iter().flat_map(Keys::for_acquire).collect();
-        let call = Call::new(&ACQUIRE_ALL, &all);
+        let call = Call::new(&Acquires::of(&self.config).acquire_all, &all);
         let call = requests.iter().fold(call, with_demand);
         let giver = self.giver(cx, &requests[0].name).await?;
         self.listen(&requests[0].owner);
@@ -196,9 +202,10 @@ impl Redis {
 }
 
 /// The call of acquire.lua for whatever it meets.
-fn whole(request: &Request, keys: &Keys, channel: &str) -> Call {
+fn whole(config: &Config, request: &Request, keys: &Keys, channel: &str) -> Call {
     let wait = request.wait.as_ref();
-    with_demand(Call::new(&ACQUIRE, &keys.for_acquire()), request)
+    let call = Call::new(&Acquires::of(config).acquire, &keys.for_acquire());
+    with_demand(call, request)
         .number(wait.is_some().into())
         .arg(channel)
         .number(wait.map_or(0, |wait| wire::millis(Some(wait.patience))))

@@ -25,11 +25,12 @@ use tokio::{
 };
 
 use super::{
+    config::Config,
     connection::{Fault, Timeouts},
     failure,
-    keys::{self, Companion, Prefix},
+    keys::{self, Companion},
     reply,
-    script::{Call, DROP_FREE, TAKE_FREE},
+    script::{Acquires, Call, DROP_FREE},
     servers::Servers,
 };
 use crate::{
@@ -58,7 +59,7 @@ const BYTES_PER_LOCK: usize = 256;
 #[derive(Debug)]
 pub(super) struct Batcher {
     servers: Arc<Servers>,
-    prefix: Prefix,
+    config: Arc<Config>,
     asks: mpsc::UnboundedSender<(Ask, Caller)>,
     underway: AtomicUsize,
     /// What nobody waits for any more, and may not have been sent yet.
@@ -85,12 +86,13 @@ type Caller = oneshot::Sender<Result<u64, Fault>>;
 type Answer = oneshot::Receiver<Result<u64, Fault>>;
 
 impl Batcher {
-    pub(super) fn new(servers: &Arc<Servers>, prefix: &Prefix) -> Self {
+    pub(super) fn new(servers: &Arc<Servers>, config: &Config) -> Self {
+        let config = Arc::new(config.clone());
         let (asks, asked) = mpsc::unbounded_channel();
-        spawn(gather(Arc::clone(servers), prefix.clone(), asked));
+        spawn(gather(Arc::clone(servers), Arc::clone(&config), asked));
         Self {
             servers: Arc::clone(servers),
-            prefix: prefix.clone(),
+            config,
             asks,
             underway: AtomicUsize::new(0),
             astray: Mutex::default(),
@@ -115,7 +117,7 @@ impl Batcher {
         // In a cluster the keys of a call must be in one slot.
         if self.underway.fetch_add(1, Ordering::Relaxed) < FEW || self.servers.are_apart() {
             // On the heap: among many it is not needed.
-            let call = call(&self.prefix, &[ask]);
+            let call = call(&self.config, &[ask]);
             return alone(&Box::pin(self.servers.run_once(cx, &call)).await?);
         }
         let (caller, answer) = oneshot::channel();
@@ -196,7 +198,7 @@ impl Drop for Attended<'_> {
 /// Sends what is asked until the client is gone.
 async fn gather(
     servers: Arc<Servers>,
-    prefix: Prefix,
+    config: Arc<Config>,
     mut asked: mpsc::UnboundedReceiver<(Ask, Caller)>,
 ) {
     let mut asks = Vec::with_capacity(MOST);
@@ -231,7 +233,7 @@ async fn gather(
         let (drops, takes): (Vec<_>, Vec<_>) = asks.drain(..).partition(is_drop);
         for asks in [drops, takes].into_iter().filter(|it| !it.is_empty()) {
             let count = asks.len();
-            let answer = answer(Arc::clone(&servers), prefix.clone(), asks);
+            let answer = answer(Arc::clone(&servers), Arc::clone(&config), asks);
             batches.spawn(async move {
                 answer.await;
                 count
@@ -242,15 +244,15 @@ async fn gather(
 }
 
 /// Asks the server for all of them, and tells each caller its part.
-async fn answer(servers: Arc<Servers>, prefix: Prefix, asks: Vec<(Ask, Caller)>) {
+async fn answer(servers: Arc<Servers>, config: Arc<Config>, asks: Vec<(Ask, Caller)>) {
     let (asks, callers): (Vec<Ask>, Vec<Caller>) = asks.into_iter().unzip();
     let answers = match servers
-        .run_once(CallContext::NORMAL, &call(&prefix, &asks))
+        .run_once(CallContext::NORMAL, &call(&config, &asks))
         .await
     {
         // It may be the fault of one of them, so each is asked alone.
         Err(fault) if fault.did_nothing() && asks.len() > 1 => {
-            let calls = asks.chunks(1).map(|ask| call(&prefix, ask)).collect();
+            let calls = asks.chunks(1).map(|ask| call(&config, ask)).collect();
             let answers = servers
                 .run_all(CallContext::NORMAL, calls, Timeouts::CALL)
                 .await;
@@ -267,14 +269,17 @@ async fn answer(servers: Arc<Servers>, prefix: Prefix, asks: Vec<(Ask, Caller)>)
 }
 
 /// One call for several locks with which the same is to be done.
-fn call(prefix: &Prefix, asks: &[Ask]) -> Call {
+fn call(config: &Config, asks: &[Ask]) -> Call {
     let (script, companions) = match asks[0].op {
-        BatchedOp::Take(_) => (&*TAKE_FREE, [Companion::Queue, Companion::Fence]),
+        BatchedOp::Take(_) => (
+            &Acquires::of(config).take_free,
+            [Companion::Queue, Companion::Fence],
+        ),
         BatchedOp::Drop => (&*DROP_FREE, [Companion::Notes, Companion::Queue]),
     };
     let mut call = Call::before_keys(script, 3 * asks.len(), BYTES_PER_LOCK * asks.len());
     let names = asks.iter().map(|ask| &ask.name);
-    keys::for_each_of_batch(prefix, names, companions, |key| {
+    keys::for_each_of_batch(config.prefix(), names, companions, |key| {
         call.command.arg(key);
     });
     let owners = asks.iter().map(|ask| ask.owner.as_str());

@@ -1,6 +1,10 @@
 //! Where the server is and how to talk to it.
 
-use std::{fmt, slice, sync::Arc, time::Duration};
+use std::{
+    fmt, slice,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use leasehold_core::register::GracePeriod;
 
@@ -226,6 +230,11 @@ impl Config {
     #[must_use]
     pub const fn prefix(&self) -> &Prefix {
         &self.prefix
+    }
+
+    /// The key in which this primary records its process.
+    pub(super) fn epoch_key(&self) -> String {
+        self.prefix.epoch(self.shard.lowest_slot.load(SeqCst))
     }
 
     pub(super) async fn current_password(&self) -> Result<Option<String>, Failure> {

@@ -64,7 +64,12 @@ pub(super) const PARTITION: Check = Check::new(
 const GRACE: Check = Check::new(
     "grace period",
     "holders cannot restore the locks that a crash or a failover loses",
-    "grant the user +info and all keys of the prefix, and remove grace=0 from the URL",
+    "grant the user all keys of the prefix, and remove grace=0 from the URL",
+);
+const RUN_ID: Check = Check::new(
+    "grace period",
+    "a crash can repeat a job, and a failover that keeps the scripts can lose locks",
+    "grant the user +info; if the service hides the run_id, use fences and idempotent jobs",
 );
 pub(super) const GROUP: Check = Check::new(
     "sentinel group",
@@ -145,12 +150,13 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
     }
 }
 
-/// Whether locks survive a crash.
-pub(super) fn grace(lacks_epoch: bool, length: Duration) -> Finding {
-    match lacks_epoch {
+/// Whether locks survive a crash. `has_run_id` is `None` if the server refuses the epoch key.
+pub(super) fn grace(length: Duration, has_run_id: Option<bool>) -> Finding {
+    match has_run_id {
         _ if length.is_zero() => GRACE.risk("the URL turns it off"),
-        true => GRACE.unknown("none: the server tells no run_id, or refuses the epoch key"),
-        false => GRACE.good(format!("{length:?} after a restart or a failover")),
+        None => GRACE.risk("none: the server refuses the epoch key"),
+        Some(false) => RUN_ID.risk(format!("{length:?}, but the server tells no run_id")),
+        Some(true) => GRACE.good(format!("{length:?} after a restart or a failover")),
     }
 }
 

@@ -50,12 +50,17 @@ impl Redis {
         let keys = self.keys(name);
         let call = Call::new(&INSPECT, &keys.all());
         let used = self.servers.current_for(keys.lock());
-        let reply = match self.servers.run(cx, &call).await {
-            // A read can be repeated on the connection that replaces a dead one.
-            Err(_) if used.is_some_and(|it| it.is_broken()) => self.servers.run(cx, &call).await?,
-            reply => reply?,
+        let read = || async {
+            let connection = self.servers.connection(cx, keys.lock()).await?;
+            tokio::try_join!(biased; self.servers.run(cx, &call), connection.lost_before())
         };
-        Ok(reply::status(&reply, name.as_str())?.0)
+        let (reply, lost_before) = match read().await {
+            // A read can be repeated on the connection that replaces a dead one.
+            Err(_) if used.is_some_and(|it| it.is_broken()) => read().await?,
+            replies => replies?,
+        };
+        let (status, _) = reply::status(&reply, name.as_str())?;
+        Ok(status.with_lost_before(lost_before))
     }
 
     /// One `SCAN`, and the locks that it finds.
@@ -93,7 +98,12 @@ impl Redis {
         let ask = |calls| -> BoxFuture<'_, _> {
             Box::pin(self.servers.run_all(cx, calls, Timeouts::CALL))
         };
-        let entries = statuses(&ask, self.prefix(), &names).await?;
+        let lost_before = async { Ok(connection.lost_before().await?) };
+        let (mut entries, lost_before) =
+            tokio::try_join!(biased; statuses(&ask, self.prefix(), &names), lost_before)?;
+        for status in &mut entries {
+            status.lost_before = lost_before;
+        }
         let next = match next {
             Some(position) => Some(Remaining(connections.clone(), position)),
             None if others.is_empty() => None,

@@ -17,7 +17,7 @@
 //! # Guarantees
 //!
 //! Mutual exclusion holds as long as the server keeps its data and its clock is not stepped.
-//! After a restart or a failover, no lock is granted for 3 seconds, in which the holders restore
+//! A new, restarted or promoted server grants no lock for 3 seconds, in which the holders restore
 //! theirs. A holder that reconnects later can meet a second one, and so can one whose lock is
 //! evicted. Fencing tokens rise even then, unless the clock goes back by more than the outage.
 //!
@@ -110,7 +110,7 @@ impl Redis {
         let router = Arc::new(Router::of(&config));
         let servers = Arc::new(Servers::open(config.clone(), Arc::clone(&router)).await?);
         Ok(Self {
-            batcher: Batcher::new(&servers, config.prefix()),
+            batcher: Batcher::new(&servers, &config),
             config,
             servers,
             router,

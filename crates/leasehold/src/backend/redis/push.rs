@@ -28,7 +28,7 @@ pub(super) struct Router {
     prefix: Prefix,
     pub(super) listeners: Listeners,
     /// `None` for a node among several, and without a grace period.
-    pub(super) recovery: Option<Arc<Recovery>>,
+    pub(super) recovery: Option<Recovery>,
     /// `None` without Sentinels.
     pub(super) quorum: Option<Arc<LastQuorum>>,
     /// For a node among several: what is told to all.
@@ -65,7 +65,7 @@ impl Router {
         Self {
             told: matches!(config.topology, Topology::Cluster(_)).then(Mutex::default),
             confirms: config.replicas != Replicas::Off,
-            recovery: (!config.grace.is_zero()).then(|| Recovery::new(config.clock.clone()).into()),
+            recovery: (!config.grace.is_zero()).then(|| Recovery::new(config.clock.clone())),
             quorum: matches!(config.topology, Topology::Sentinel(_))
                 .then(|| LastQuorum::new(config.clock.clone()).into()),
             ..Self::new(config.prefix().clone())
@@ -168,7 +168,7 @@ impl Router {
     }
 
     pub(super) fn may_be_in_grace(&self) -> bool {
-        (self.recovery.as_deref()).is_some_and(Recovery::may_be_in_grace)
+        (self.recovery.as_ref()).is_some_and(Recovery::may_be_in_grace)
     }
 
     /// Whether a grant was told already. Its lock may have been released since, and then the driver

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{HolderKind, Mode, Name, Owner, Released};
+use leasehold_core::{HolderKind, Name, Owner, Released};
 
 use super::{
     Redis,
@@ -23,12 +23,20 @@ use crate::{
 /// The arguments of `release.lua`.
 #[derive(Clone, Debug)]
 pub(super) struct Release {
-    name: Name,
-    owner: Owner,
+    pub(super) name: Name,
+    pub(super) owner: Owner,
     min_hold: Option<Duration>,
 }
 
 impl Release {
+    fn new(name: &Name, owner: &Owner, min_hold: Option<Duration>) -> Self {
+        Self {
+            name: name.clone(),
+            owner: owner.clone(),
+            min_hold,
+        }
+    }
+
     pub(super) fn call(&self, config: &Config) -> Call {
         Call::new(&RELEASE, &Keys::new(config.prefix(), &self.name).all())
             .arg(self.owner.as_str())
@@ -56,6 +64,14 @@ impl Redis {
             // On the heap: a lock that nobody waits for needs no room for it.
             None => Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?,
         };
+        // Without a guard, it is a withdrawal, whose owner may be used again.
+        if let Some(recovery) = &self.router.recovery
+            && let Some((_, lease)) = self.config.activity.clients().reclaim(owner, true)
+        {
+            let release = Release::new(name, owner, min_hold);
+            let expiry = self.config.clock.now().after(lease.ttl.get());
+            recovery.releases.note(release, lease.mode, expiry);
+        }
         self.forget(owner).await;
         Ok(released)
     }
@@ -70,11 +86,7 @@ impl Redis {
     ) -> Result<Released, Failure> {
         // A queue of dead waiters is passed in steps, so that no single call takes long.
         const STEPS: usize = 100;
-        let release = Release {
-            name: name.clone(),
-            owner: owner.clone(),
-            min_hold,
-        };
+        let release = Release::new(name, owner, min_hold);
         let call = release.call(&self.config).about(owner);
         let reply = match self.servers.run_once(cx, &call).await {
             Err(fault)
@@ -87,13 +99,6 @@ impl Redis {
             reply => reply?,
         };
         let (released, mut left) = reply::released(&reply)?;
-        // Without a guard, it is a withdrawal, whose owner may be used again.
-        if let Some(recovery) = &self.router.recovery
-            && let Some((_, lease)) = self.config.activity.clients().reclaim(owner, true)
-            && lease.mode != Mode::Exclusive
-        {
-            recovery.note_shared_release(release);
-        }
         for _ in 0..STEPS {
             match left.as_deref() {
                 None => break,

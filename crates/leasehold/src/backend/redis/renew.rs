@@ -15,7 +15,7 @@ use super::{
     servers::Servers,
     wire,
 };
-use crate::backend::{CallContext, Failure, Replies};
+use crate::backend::{CallContext, Failure, Replies, hedge};
 
 /// How many leases one command renews: half a millisecond of the server's time.
 const BATCH: usize = 256;
@@ -45,8 +45,37 @@ impl Redis {
         cx: &CallContext,
         renewals: &[Renewal],
     ) -> Vec<Result<Renewed, Failure>> {
-        self.replicated(renewals, || self.renew_on_primaries(cx, renewals))
+        let renew = || self.renew_on_primaries(cx, renewals);
+        self.replicated(renewals, || self.restoring(renewals, &renew))
             .await
+    }
+
+    /// Runs `renew`, and again if a lock that it has not found reveals a grace period. Behind a proxy
+    /// that hides a failover, a renewal can be the first request to reach the new server.
+    async fn restoring<F: Future<Output = Vec<Result<Renewed, Failure>>> + Send>(
+        &self,
+        renewals: &[Renewal],
+        renew: &(impl Fn() -> F + Sync),
+    ) -> Vec<Result<Renewed, Failure>> {
+        let is_unaware = self.router.recovery.is_some() && !self.router.may_be_in_grace();
+        let answers = renew().await;
+        let clients = self.config.activity.clients();
+        let lost = renewals.iter().zip(&answers).find(|(renewal, answer)| {
+            matches!(answer, Ok(Renewed::Missing | Renewed::NotOurs))
+                && clients.reclaim(&renewal.owner, false).is_some()
+        });
+        if is_unaware
+            && let Some((lost, _)) = lost
+            && let Some(connection) = self.servers.current_for(&self.prefix().lock(&lost.name))
+        {
+            // The holder must learn of a real loss, even if the server falls silent now.
+            let recheck = Box::pin(connection.recheck_epoch());
+            self.config.clock.within(hedge::DELAY, recheck).await;
+            if self.router.may_be_in_grace() {
+                return Box::pin(renew()).await;
+            }
+        }
+        answers
     }
 
     async fn renew_on_primaries(
@@ -160,7 +189,9 @@ impl Redis {
     ) -> Result<Renewed, Failure> {
         let renewals = std::slice::from_ref(renewal);
         let run = || async { read(&[0], renewals, self.servers.run(cx, call).await) };
-        let mut answers = self.replicated(renewals, run).await;
+        let mut answers = self
+            .replicated(renewals, || self.restoring(renewals, &run))
+            .await;
         answers.pop().unwrap_or(Ok(Renewed::Missing))
     }
 

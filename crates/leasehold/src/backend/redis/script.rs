@@ -5,11 +5,14 @@ use std::sync::LazyLock;
 use leasehold_core::Owner;
 use redis::{Arg, Cmd};
 
+use super::config::Config;
+
 /// A script that this backend runs on the server.
 #[derive(Debug)]
 pub struct Script {
     name: &'static str,
     kind: Kind,
+    warms: bool,
     text: String,
     sha: String,
 }
@@ -42,6 +45,13 @@ impl Script {
         &self.sha
     }
 
+    /// Whether a server that has it counts as warm, and so has no grace period.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn warms(&self) -> bool {
+        self.warms
+    }
+
     /// The command that loads it.
     pub(super) fn load(&self) -> Cmd {
         let mut command = redis::cmd("SCRIPT");
@@ -54,28 +64,85 @@ impl Script {
             .replace("-- include common.lua\n", COMMON)
             .replace("-- include lease.lua\n", LEASE)
             .replace("-- include plain.lua\n", PLAIN);
-        let sha = redis::Script::new(&text).get_hash().to_owned();
         Self {
             name,
             kind,
+            warms: false,
+            sha: sha(&text),
             text,
-            sha,
         }
     }
 }
 
-/// All scripts, for audits and tests.
+/// The hash under which a server knows the script `text`.
+pub(super) fn sha(text: &str) -> String {
+    redis::Script::new(text).get_hash().to_owned()
+}
+
+/// The scripts that acquire locks on a primary.
+///
+/// They exist twice, with different hashes. Only clients that obey the grace period load the set that
+/// [warms](Script::warms) a server, so no other client can end that period for them.
+#[derive(Debug)]
+pub(super) struct Acquires {
+    pub(super) take_free: Script,
+    pub(super) acquire: Script,
+    pub(super) acquire_all: Script,
+}
+
+impl Acquires {
+    pub(super) fn of(config: &Config) -> &'static Self {
+        match config.grace.is_zero() {
+            true => Self::plain(),
+            false => Self::warming(),
+        }
+    }
+
+    pub(super) fn warming() -> &'static Self {
+        static WARMING: LazyLock<Acquires> = LazyLock::new(|| Acquires::new(true));
+        &WARMING
+    }
+
+    fn plain() -> &'static Self {
+        static UNWARMING: LazyLock<Acquires> = LazyLock::new(|| Acquires::new(false));
+        &UNWARMING
+    }
+
+    pub(super) const fn all(&self) -> [&Script; 3] {
+        [&self.take_free, &self.acquire, &self.acquire_all]
+    }
+
+    fn new(warms: bool) -> Self {
+        let ending = match warms {
+            true => "-- A client loads this text only once the server's grace period is over.\n",
+            false => "",
+        };
+        let script = |name, text: &str| Script {
+            warms,
+            ..Script::new(name, Kind::Acquire, &[text, ending].concat())
+        };
+        Self {
+            take_free: script("take_free", include_str!("scripts/take_free.lua")),
+            acquire: script("acquire", include_str!("scripts/acquire.lua")),
+            acquire_all: script("acquire_all", include_str!("scripts/acquire_all.lua")),
+        }
+    }
+}
+
+/// All scripts, for audits and tests. The last three are those of `?grace=0`, which differ from their
+/// namesakes only in a comment.
 #[must_use]
-pub fn scripts() -> [&'static Script; 20] {
+pub fn scripts() -> [&'static Script; 23] {
+    let (warming, plain) = (Acquires::warming(), Acquires::plain());
     [
-        &TAKE_FREE,
+        &warming.take_free,
         &DROP_FREE,
-        &ACQUIRE,
+        &warming.acquire,
         &RELEASE,
         &DROP,
         &RENEW,
         &RENEW_SHARED,
-        &ACQUIRE_ALL,
+        &warming.acquire_all,
         &DOWNGRADE,
         &ANNOTATE,
         &INSPECT,
@@ -88,7 +155,20 @@ pub fn scripts() -> [&'static Script; 20] {
         &RAISE,
         &EXTEND,
         &LEAVE,
+        &plain.take_free,
+        &plain.acquire,
+        &plain.acquire_all,
     ]
+}
+
+/// Those that a handshake loads. With a grace period, that is no acquire script of a primary.
+pub(super) fn preloaded(has_grace: bool) -> Vec<&'static Script> {
+    let acquires = Acquires::plain().all().map(Script::name);
+    let is_wanted = |script: &&Script| match has_grace {
+        true => !acquires.contains(&script.name),
+        false => !script.warms,
+    };
+    scripts().into_iter().filter(is_wanted).collect()
 }
 
 const COMMON: &str = include_str!("scripts/common.lua");
@@ -103,14 +183,11 @@ macro_rules! script {
         });
     };
 }
-script!(TAKE_FREE, "take_free", Acquire);
 script!(DROP_FREE, "drop_free", Release);
-script!(ACQUIRE, "acquire", Acquire);
 script!(RELEASE, "release", Release);
 script!(DROP, "drop", Release);
 script!(RENEW, "renew", Change);
 script!(RENEW_SHARED, "renew_shared", Change);
-script!(ACQUIRE_ALL, "acquire_all", Acquire);
 script!(DOWNGRADE, "downgrade", Change);
 script!(ANNOTATE, "annotate", Change);
 script!(INSPECT, "inspect", Read);
@@ -224,7 +301,7 @@ mod tests {
             );
             assert_eq!(script.sha().len(), 40);
         }
-        for script in [&TAKE_FREE, &DROP_FREE] {
+        for script in [&Acquires::warming().take_free, &DROP_FREE] {
             assert!(!script.text().contains("function"), "{}", script.name());
         }
     }

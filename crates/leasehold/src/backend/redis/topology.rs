@@ -28,8 +28,6 @@ pub(super) enum Topology {
 #[derive(Debug, Default)]
 pub(super) struct Shard {
     pub(super) lowest_slot: AtomicU16,
-    /// It has replaced a primary that this client knew, or may have.
-    pub(super) is_successor: bool,
 }
 
 /// Those that watch a primary and its replicas.

@@ -249,7 +249,7 @@ impl SlotMap {
             .owner(slot)
             .map(|it| it.shard.lowest_slot.load(Ordering::SeqCst));
         let lowest = former.unwrap_or(slot);
-        let number = map.place(&address, |address| self.connect(address, lowest, true));
+        let number = map.place(&address, |address| self.connect(address, lowest));
         if let Some(owner) = map.owners.get_mut(usize::from(slot)) {
             *owner = number;
         }
@@ -261,15 +261,14 @@ impl SlotMap {
     pub(super) fn at(&self, slot: u16, there: &str) -> Arc<Node> {
         let address = self.read(slot, there);
         let mut map = self.map.lock();
-        let number = map.place(&address, |address| self.connect(address, slot, false));
+        let number = map.place(&address, |address| self.connect(address, slot));
         Arc::clone(&map.nodes[usize::from(number)])
     }
 
-    fn connect(&self, address: &Address, lowest_slot: u16, is_successor: bool) -> Arc<Node> {
+    fn connect(&self, address: &Address, lowest_slot: u16) -> Arc<Node> {
         let mut config = self.config.at(address.clone());
         config.shard = Arc::new(Shard {
             lowest_slot: lowest_slot.into(),
-            is_successor,
         });
         Arc::new(Node {
             shard: Arc::clone(&config.shard),
@@ -293,12 +292,10 @@ impl SlotMap {
         for (from, to, address) in &view.ranges {
             let known = map.nodes.iter().find(|node| node.address == *address);
             let known = known.map(Arc::clone);
-            let is_gone = |it: &Arc<Node>| view.ranges.iter().all(|range| range.2 != it.address);
             let number = fresh.place(address, |address| {
                 let own = view.ranges.iter().filter(|range| range.2 == *address);
                 let lowest = own.map(|range| range.0).fold(*from, u16::min);
-                let is_successor = map.owner(*from).is_some_and(is_gone);
-                let node = known.unwrap_or_else(|| self.connect(address, lowest, is_successor));
+                let node = known.unwrap_or_else(|| self.connect(address, lowest));
                 node.shard.lowest_slot.store(lowest, Ordering::SeqCst);
                 node
             });

@@ -1,9 +1,6 @@
 //! What is asked of a server before it is trusted with a lock.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::SeqCst},
-};
+use std::sync::Arc;
 
 use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 
@@ -11,15 +8,14 @@ use super::{Missing, RawConnection};
 use crate::{
     backend::{
         Cause, Failure, Sent,
-        common::stall::StallDetector,
         health::Verdict,
         redis::{
             config::{Config, Protocol},
             failure, findings,
-            recovery::Epoch,
+            recovery::Sighting,
             replication::ReplicaCounts,
             reply::{array, field, number, string},
-            script::{Call, scripts},
+            script::{Call, Script, preloaded},
             topology::Topology,
         },
     },
@@ -36,13 +32,9 @@ pub(in crate::backend::redis) struct ServerInfo {
     pub(in crate::backend::redis) missing: Missing,
     pub(super) tells_role: bool,
     pub(super) can_evict: bool,
-    /// The epoch, if the server has already noted this process.
-    pub(in crate::backend::redis) epoch: Option<Epoch>,
-    /// The server has yet to be told that this client has lost another process in an outage.
-    pub(in crate::backend::redis) is_witness: Arc<AtomicBool>,
+    pub(in crate::backend::redis) sighting: Sighting,
     /// They outlast a connection to the same process.
     pub(in crate::backend::redis) replica_counts: Arc<ReplicaCounts>,
-    pub(in crate::backend::redis) stalls: Arc<StallDetector>,
 }
 
 /// Checks that the server is a primary that can carry locks, and loads the scripts that it lacks.
@@ -50,7 +42,7 @@ pub(super) async fn run(
     raw: &mut RawConnection,
     config: &Config,
     before: Option<&ServerInfo>,
-    reads_epoch: bool,
+    has_grace: bool,
 ) -> Result<ServerInfo, Failure> {
     let connection = &mut raw.inner;
     let mut questions = Pipeline::new();
@@ -59,21 +51,26 @@ pub(super) async fn run(
     questions.cmd("CLIENT").arg("ID");
     questions.cmd("INFO").arg("memory");
     questions.cmd("SCRIPT").arg("EXISTS");
-    for script in scripts() {
+    let scripts = preloaded(has_grace);
+    for script in &scripts {
         questions.arg(script.sha());
     }
     questions.add_command(Missing::query(config, false).command);
-    if reads_epoch {
-        // Only a read, so that a command such as `status` does not begin the grace period.
-        let slot = config.shard.lowest_slot.load(SeqCst);
-        questions
-            .cmd("GET")
-            .arg(config.prefix().epoch(slot))
-            .cmd("TIME");
+    if has_grace {
+        Sighting::ask(&mut questions, config);
     }
     let replies = send(connection, &questions).await?;
     let received = config.clock.now();
-    let [role, info, client_id, memory, cached, missing, epoch @ ..] = &replies[..] else {
+    let [
+        role,
+        info,
+        client_id,
+        memory,
+        cached,
+        missing,
+        sighting @ ..,
+    ] = &replies[..]
+    else {
         return Err(failure::garbage("too few replies"));
     };
     refusal(role)?;
@@ -82,7 +79,8 @@ pub(super) async fn run(
         known => known,
     };
     let run = check_server(info, &config.topology)?;
-    let mut missing = Missing::read(&load_scripts(connection, config, cached, missing).await?)?;
+    let missing = load_scripts(connection, config, &scripts, cached, missing).await?;
+    let mut missing = Missing::read(&missing)?;
     if !missing.is_known() {
         missing = ask_missing(connection, config, true).await?;
     }
@@ -96,13 +94,8 @@ pub(super) async fn run(
         client_id: number(client_id),
         tells_role: role_name(role) == Some("master"),
         can_evict: eviction.verdict == Verdict::Danger,
-        epoch: match (epoch, &run) {
-            ([key, time], Some(run)) => Epoch::of_key(key, time, run, received),
-            _ => None,
-        },
-        is_witness: Arc::default(),
+        sighting: Sighting::read(sighting, received),
         replica_counts,
-        stalls: Arc::clone(&raw.stalls),
         run,
         has_replicas,
         missing,
@@ -146,11 +139,12 @@ pub(super) async fn find_filter(config: &Config) -> Option<Failure> {
     None
 }
 
-/// Loads the scripts that are not `cached`. Returns the reply to [`Missing::query`], which is
+/// Loads the `scripts` that are not `cached`. Returns the reply to [`Missing::query`], which is
 /// `missing` unless that script had to be loaded too.
 async fn load_scripts(
     connection: &mut MultiplexedConnection,
     config: &Config,
+    scripts: &[&Script],
     cached: &Value,
     missing: &Value,
 ) -> Result<Value, Failure> {
@@ -161,7 +155,7 @@ async fn load_scripts(
         None => is_cold,
     };
     let mut loads = Pipeline::new();
-    for (_, script) in scripts().iter().enumerate().filter(|it| is_absent(it.0)) {
+    for (_, script) in scripts.iter().enumerate().filter(|it| is_absent(it.0)) {
         loads.add_command(script.load());
     }
     if loads.is_empty() && !is_cold {
@@ -283,7 +277,8 @@ fn check_server(reply: &Value, topology: &Topology) -> Result<Option<String>, Fa
             return Err(Failure::unsupported(message));
         }
     }
-    Ok(field("run_id").map(Into::into))
+    // A serverless cache reports 0 for every process.
+    Ok(field("run_id").filter(|it| *it != "0").map(Into::into))
 }
 
 /// Ends the connection `before` at the server, so that nothing it sent can still be executed.

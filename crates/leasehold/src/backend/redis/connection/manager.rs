@@ -106,9 +106,7 @@ impl ConnectionManager {
         match self.current() {
             Some(connection) => Ok(connection),
             // On the heap: each request would carry room for it.
-            None => Box::pin(self.reconnected(cx)).await.inspect_err(|_| {
-                self.router.recovery.iter().for_each(|it| it.call_failed());
-            }),
+            None => Box::pin(self.reconnected(cx)).await,
         }
     }
 
@@ -188,7 +186,6 @@ impl Reconnector {
             None => {
                 let connection = self.replace(None, None, &mut backoff).await;
                 self.shared.set(State::Up(Arc::clone(&connection)));
-                self.router.recovery.iter().for_each(|it| it.reconnected());
                 connection
             }
         };
@@ -248,7 +245,6 @@ impl Reconnector {
     /// Gives requests the `connection` that replaces another.
     fn publish(&self, connection: &Arc<Connection>) {
         self.shared.set(State::Up(Arc::clone(connection)));
-        self.router.recovery.iter().for_each(|it| it.reconnected());
         self.router.listeners.tell(Event::Reconnected);
     }
 

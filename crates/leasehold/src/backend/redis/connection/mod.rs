@@ -189,16 +189,15 @@ impl Connection {
     /// Does the handshake.
     async fn greet(
         config: &Config,
-        router: &Router,
+        router: &Arc<Router>,
         before: Option<&ServerInfo>,
         mut raw: RawConnection,
         closed: CancellationToken,
     ) -> Result<Self, Failure> {
-        let recovery = router.recovery.clone();
-        let server = handshake::run(&mut raw, config, before, recovery.is_some()).await?;
+        let server = handshake::run(&mut raw, config, before, router.recovery.is_some()).await?;
         let broken = closed.child_token();
         Ok(Self {
-            grace: Grace::new(config, recovery, &server, before),
+            grace: Grace::new(config, router, &server),
             inner: raw.inner,
             listener: None,
             subscribed: Mutex::default(),
@@ -285,8 +284,10 @@ impl Connection {
         let mut inner = self.inner.clone();
         // It is large, and would be moved and kept by each of the many futures around it.
         let reply = Box::pin(inner.send_packed_command(command));
-        let reply = self.bounded_by(self.call_timeout, end, reply).await?;
+        let sent = self.clock.now();
+        let reply = self.bounded_by(sent, self.call_timeout, end, reply).await?;
         let reply = reply.and_then(Value::extract_error);
+        let reply = reply.inspect(|_| self.grace.hear(sent));
         reply.map_err(|error| self.classify(error))
     }
 
@@ -297,7 +298,9 @@ impl Connection {
     async fn ask_within(&self, batch: &Pipeline, limit: Duration) -> Result<Vec<Value>, Fault> {
         let mut inner = self.inner.clone();
         let replies = inner.send_packed_commands(batch, 0, batch.len());
-        let replies = self.bounded_by(limit, &self.broken, replies).await?;
+        let sent = self.clock.now();
+        let replies = self.bounded_by(sent, limit, &self.broken, replies).await?;
+        let replies = replies.inspect(|_| self.grace.hear(sent));
         replies.map_err(|error| self.classify(error))
     }
 
@@ -358,19 +361,20 @@ impl Connection {
     }
 
     async fn bounded<T>(&self, reply: impl Future<Output = T>) -> Result<T, Fault> {
-        self.bounded_by(self.call_timeout, &self.broken, reply)
+        self.bounded_by(self.clock.now(), self.call_timeout, &self.broken, reply)
             .await
     }
 
-    /// Waits for `limit`, and not at all once `ended` is cancelled. A timeout leaves the
+    /// Waits for `limit` from `sent`, and not at all once `ended` is cancelled. A timeout leaves the
     /// connection open: the server may be slow, and renewals wait longer.
     async fn bounded_by<T>(
         &self,
+        sent: Instant,
         limit: Duration,
         ended: &CancellationToken,
         reply: impl Future<Output = T>,
     ) -> Result<T, Fault> {
-        let end = self.clock.now().after(limit);
+        let end = sent.after(limit);
         tokio::select! {
             biased;
             reply = reply => Ok(reply),

@@ -1,89 +1,82 @@
 //! Keeps an eye on the server while the client holds a lock.
 //!
-//! A connection that sends nothing cannot notice that it is dead, and would outlast the grace period
-//! of the next server. A full cache evicts the keys that were used least recently, so frequent
-//! renewals protect the locks.
+//! A connection that sends nothing cannot notice that it is dead, or that a proxy has moved it, and
+//! would outlast the grace period of the next server. A full cache evicts the keys that were used
+//! least recently, so frequent renewals protect the locks.
 
 use std::{future::pending, mem, time::Duration};
 
-use redis::Value;
+use redis::Pipeline;
 
 use super::{Connection, handshake};
 use crate::backend::{
     Demand, Event,
     redis::{
         config::Config,
+        failure,
         push::Router,
         reply::{field, string},
     },
 };
 
-const TICK: Duration = Duration::from_millis(250);
-/// So many ticks lie between two requests.
-const TICKS: u32 = 4;
+/// The time between two probes.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Returns when the server has become a replica. The stall detector notices if it is silent.
     pub(super) async fn probe(&self, config: &Config, router: &Router) {
-        let server = &self.server;
-        let has_grace = router.recovery.is_some() && server.run.is_some();
-        let role = async {
-            match &router.quorum {
-                _ if !server.tells_role => pending().await,
-                Some(_) => self.count_replicas(config).await,
-                None if has_grace => self.break_silence(config).await,
-                None => pending().await,
-            }
-        };
-        let repeats = async {
-            self.repeat_releases().await;
-            pending().await
-        };
+        let can_evict = self.server.can_evict && !router.is_for_node();
         tokio::select! { biased;
-            () = role => {}
-            () = repeats => {}
-            () = self.watch_evictions(config, router), if server.can_evict && !router.is_for_node() => {}
+            () = self.watch_server(config, router) => {}
+            () = self.repeat_releases() => {}
+            () = self.watch_evictions(config, router), if can_evict => {}
         }
     }
 
-    /// A former primary still answers reads, so only a write makes the question needless.
-    async fn break_silence(&self, config: &Config) {
-        loop {
-            let mut quiet = 0;
-            while quiet < TICKS {
-                self.pause(TICK, config).await;
-                quiet = if self.grace.take_write() {
-                    0
-                } else {
-                    quiet + 1
-                };
-            }
-            if is_holding(config)
-                && self
-                    .role()
-                    .await
-                    .is_some_and(|it| handshake::is_replica(&it))
-            {
-                return;
-            }
+    /// Asks for the server's role and its epoch key. The key alone would not do, because a former
+    /// primary still answers reads.
+    async fn watch_server(&self, config: &Config, router: &Router) {
+        let has_grace = router.recovery.is_some();
+        let counts_replicas = router.quorum.is_some() && self.server.tells_role;
+        if !has_grace && !counts_replicas {
+            return pending().await;
         }
-    }
-
-    /// Also for a client whose locks are too brief to be seen, because its grants may need the count.
-    async fn count_replicas(&self, config: &Config) {
         loop {
             config.activity.until_active().await;
             let traffic = self.stalls.traffic();
             self.clock
-                .sleep_until(self.clock.now().after(TICK * TICKS))
+                .sleep_until(self.clock.now().after(INTERVAL))
                 .await;
-            if (self.stalls.traffic() != traffic || is_holding(config))
-                && let Some(role) = self.role().await
-            {
-                let Some(count) = handshake::count_replicas(&role) else {
-                    return;
-                };
-                self.server.replica_counts.note(self.clock.now(), count);
+            let is_holding = is_holding(config);
+            // A client whose locks are too brief to be seen may still need the count for its grants.
+            if !(is_holding || counts_replicas && self.stalls.traffic() != traffic) {
+                continue;
+            }
+            let key = config.epoch_key();
+            let mut questions = Pipeline::new();
+            match self.server.tells_role {
+                true => questions.cmd("ROLE"),
+                // A replica refuses this write, although no such key exists.
+                false => questions.cmd("PEXPIRE").arg(format!("{key}:role")).arg(1),
+            };
+            if has_grace && is_holding {
+                questions.cmd("GET").arg(key);
+            }
+            let mut replies = self.ask_all(&questions).await.into_iter().flatten();
+            match replies.next().map(|role| role.extract_error()) {
+                Some(Ok(role)) if handshake::is_replica(&role) => return,
+                Some(Err(error)) if failure::ends_connection(&error) => return,
+                Some(Ok(role)) if counts_replicas => {
+                    let Some(count) = handshake::count_replicas(&role) else {
+                        return;
+                    };
+                    self.server.replica_counts.note(self.clock.now(), count);
+                }
+                _ => {}
+            }
+            if let Some(value) = replies.next() {
+                // The next probe tries again.
+                let _ = self.compare_epoch(&value).await;
             }
         }
     }
@@ -92,7 +85,10 @@ impl Connection {
     async fn watch_evictions(&self, config: &Config, router: &Router) {
         let mut evicted = 0;
         loop {
-            self.pause(TICK * TICKS, config).await;
+            config.activity.until_active().await;
+            self.clock
+                .sleep_until(self.clock.now().after(INTERVAL))
+                .await;
             if is_holding(config)
                 && let Some(count) = self.evicted_keys().await
                 && mem::replace(&mut evicted, count) < count
@@ -100,16 +96,6 @@ impl Connection {
                 router.listeners.tell(Event::Flushed);
             }
         }
-    }
-
-    /// Waits until the client is not idle, and then for `span`.
-    async fn pause(&self, span: Duration, config: &Config) {
-        config.activity.until_active().await;
-        self.clock.sleep_until(self.clock.now().after(span)).await;
-    }
-
-    async fn role(&self) -> Option<Value> {
-        self.ask(&redis::cmd("ROLE")).await.ok()
     }
 
     async fn evicted_keys(&self) -> Option<u64> {

@@ -25,19 +25,38 @@ impl Connection {
         }
     }
 
+    /// The same for a script that is no acquire, and so never leads back to the grace period.
+    pub(in crate::backend::redis) async fn send_as_it_is(
+        &self,
+        call: &Call,
+    ) -> Result<Value, Fault> {
+        match self.ask(&call.command).await {
+            Err(fault) if fault.is("NOSCRIPT") => self.send_text(call).await,
+            answer => answer,
+        }
+    }
+
     /// Runs a script that the server does not have.
     async fn run_uncached(&self, call: &Call) -> Result<Value, Fault> {
         // On the heap: each request would carry room for it.
         Box::pin(async {
-            match self.ask(&call.by_text()).await {
-                Err(Fault::Refused(error)) if failure::rejects_eval(&error) => {
-                    self.ask(&call.script.load()).await?;
-                    self.ask(&call.command).await
-                }
-                answer => answer,
+            // The process may be new, although the connection is not.
+            if call.script.warms() {
+                self.admit_uncached().await?;
             }
+            self.send_text(call).await
         })
         .await
+    }
+
+    async fn send_text(&self, call: &Call) -> Result<Value, Fault> {
+        match self.ask(&call.by_text()).await {
+            Err(Fault::Refused(error)) if failure::rejects_eval(&error) => {
+                self.ask(&call.script.load()).await?;
+                self.ask(&call.command).await
+            }
+            answer => answer,
+        }
     }
 
     /// The replies to `batch` and to the `calls` that follow it.

@@ -11,8 +11,9 @@ use crate::{
 };
 
 /// The value of the epoch key, and the server's time when it was read. See `epoch.lua`.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::backend::redis) struct Epoch {
+#[derive(Clone, Debug)]
+pub(super) struct Epoch {
+    pub(super) value: String,
     /// In the server's microseconds, as are the other numbers.
     pub(super) first_use: u64,
     follows: bool,
@@ -23,34 +24,32 @@ pub(in crate::backend::redis) struct Epoch {
 }
 
 impl Epoch {
-    /// From the replies to `GET` and `TIME`, if the key is about the process `run`.
-    pub(in crate::backend::redis) fn of_key(
-        key: &Value,
-        time: &Value,
-        run: &str,
-        received: Instant,
-    ) -> Option<Self> {
+    /// From the replies to `GET` and `TIME`.
+    pub(super) fn of_key(key: &Value, time: &Value, received: Instant) -> Option<Self> {
         let [seconds, micros] = array(time)? else {
             return None;
         };
         let time = number(seconds)?
             .checked_mul(1_000_000)?
             .checked_add(number(micros)?)?;
-        Self::read(key, time.try_into().ok()?, run, received)
+        Self::read(key, time.try_into().ok()?, received)
     }
 
-    /// From the reply of `epoch.lua`.
-    pub(super) fn of_script(reply: &Value, run: &str, received: Instant) -> Option<Self> {
-        let [key, time] = array(reply)? else {
+    /// From the reply of `epoch.lua`, with the run id that the script has seen.
+    pub(super) fn of_script(reply: &Value, received: Instant) -> Option<(Self, Option<String>)> {
+        let [key, time, run] = array(reply)? else {
             return None;
         };
-        Self::read(key, number(time)?.try_into().ok()?, run, received)
+        let epoch = Self::read(key, number(time)?.try_into().ok()?, received)?;
+        let run = string(run).filter(|it| !it.is_empty());
+        Some((epoch, run.map(Into::into)))
     }
 
-    fn read(key: &Value, server_time: u64, run: &str, received: Instant) -> Option<Self> {
-        let fields = string(key)?.strip_prefix(run)?.strip_prefix('@')?;
-        let mut numbers = fields.split('@').map(|it| it.parse::<u64>().ok());
+    fn read(key: &Value, server_time: u64, received: Instant) -> Option<Self> {
+        let value = string(key)?;
+        let mut numbers = value.split('@').skip(1).map(|it| it.parse::<u64>().ok());
         Some(Self {
+            value: value.into(),
             // If the clock was set back, the script corrects the key.
             first_use: numbers.next()?.filter(|it| *it <= server_time)?,
             follows: numbers.next()?? == 1,
@@ -58,6 +57,11 @@ impl Epoch {
             server_time,
             received,
         })
+    }
+
+    /// The process that the key describes, unless its writer was told no run id.
+    pub(super) fn run(&self) -> Option<&str> {
+        self.value.split('@').next().filter(|it| *it != "0")
     }
 
     /// When a grace period of this `length` has certainly ended, if there is one.
@@ -72,12 +76,13 @@ impl Epoch {
         self.server_time.saturating_add(at).saturating_sub(received)
     }
 
-    /// Before when a write may have been lost, if one may have been, in microseconds on the wall `clock`.
-    pub(super) fn lost_before(&self, clock: &Clock) -> Option<u64> {
+    /// Before when a write may have been lost, if one may have been, on the wall `clock` since 1970.
+    pub(super) fn lost_before(&self, clock: &Clock) -> Option<Duration> {
         let now = self.server_time_at(clock.now());
         let wall = clock.wall_micros();
         let micros = wall.checked_add(self.lost_before)?.checked_sub(now)?;
-        (self.lost_before > 0).then_some(micros)
+        // 0 and 1 are no dates.
+        (self.lost_before > 1).then(|| Duration::from_micros(micros))
     }
 }
 
@@ -88,7 +93,7 @@ mod tests {
     const GRACE: Duration = Duration::from_secs(3);
 
     fn epoch(key: &str, now: u64) -> Option<Epoch> {
-        Epoch::read(&Value::BulkString(key.into()), now, "run", Instant::ORIGIN)
+        Epoch::read(&Value::BulkString(key.into()), now, Instant::ORIGIN)
     }
 
     #[test]
@@ -101,15 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_process_or_from_the_future_is_no_epoch() {
-        for key in [
-            "other@1@1@0",
-            "run2@1@1@0",
-            "run@7@1@0",
-            "run@1@1",
-            "run@-1@1@0",
-            "",
-        ] {
+    fn a_damaged_key_or_one_from_the_future_is_no_epoch() {
+        for key in ["run@7@1@0", "run@1@1", "run@-1@1@0", ""] {
             assert!(epoch(key, 6).is_none(), "{key}");
         }
     }

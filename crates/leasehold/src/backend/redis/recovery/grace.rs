@@ -2,8 +2,7 @@
 //!
 //! A server that has crashed or was promoted may lack locks whose holders are still working. So for a
 //! few seconds after its first use, clients acquire nothing there, and the holders write their locks
-//! again. The server does not enforce that. Each client obeys by itself, by the [`Epoch`] that all of
-//! them read from one key.
+//! again. Each client obeys by itself, by the [`Epoch`] that all of them read from one key.
 //!
 //! The invariant is that a connection sends no write before it knows the epoch. Otherwise its first
 //! acquire could take a lock that a holder is about to reclaim.
@@ -12,24 +11,28 @@ use std::{
     borrow::Borrow,
     collections::HashMap,
     sync::{
-        Arc, MutexGuard,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        Arc,
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     time::Duration,
 };
 
 use leasehold_core::{Instant, Name, Owner, Reclaim};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::watch;
 
-use super::{Epoch, Recovery};
+use super::{Process, Recovery, epoch::Epoch};
 use crate::{
     backend::{
-        Failure,
+        Event,
         redis::{
             config::Config,
             connection::{Connection, Fault, ServerInfo},
             keys::Keys,
-            script::{Call, EPOCH, RECLAIM},
+            push::Router,
+            script::{Call, RECLAIM},
             wire,
         },
     },
@@ -40,109 +43,214 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::backend::redis) struct Grace {
     pub(super) config: Config,
-    /// `None` if the user has turned the grace period off, or the server does not tell its run id.
-    pub(super) recovery: Option<Arc<Recovery>>,
-    /// Unset until it is known. It is `None` if the server cannot keep one, and so has no period.
-    pub(super) epoch: SetOnce<Option<Epoch>>,
-    /// The period has ended, or there was none. Writes then read neither the epoch nor the clock.
+    router: Arc<Router>,
+    state: Mutex<State>,
+    /// The epoch was read outside a period. Writes then read neither the state nor the clock.
     is_over: AtomicBool,
-    /// A write was sent since the connection's probe has last looked.
-    has_written: AtomicBool,
+    /// The server lacked an acquire script when it was last asked.
+    pub(super) lacks_scripts: AtomicBool,
+    /// See [`Process::heard`].
+    heard: Arc<AtomicU64>,
+    /// The server may have forgotten releases, and they have not been repeated since.
+    pub(super) is_rolled_back: watch::Sender<bool>,
     /// For each owner, a channel with one receiver for each request in flight that may reclaim its lease.
     ///
     /// A release waits until there is no receiver, because a reclaim that arrived after it would bring
     /// the lock back. A mutex would do that too, but a busy caller could keep it and delay a renewal.
-    reclaiming: Mutex<HashMap<Owner, watch::Sender<()>>>,
+    pub(super) reclaiming: Mutex<HashMap<Owner, watch::Sender<()>>>,
 }
 
-/// A grace period that has not ended.
+#[derive(Debug, Default)]
+struct State {
+    knowledge: Knowledge,
+    /// The last period that this connection has met. It may have ended.
+    period: Option<Arc<Period>>,
+    /// The run id of the process, unless that has yet to be told of its predecessor.
+    run: Option<String>,
+}
+
+/// What a connection has last learned of the epoch.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Knowledge {
+    #[default]
+    Unknown,
+    /// The server cannot keep one, and so has no period.
+    Refused,
+    Read(Epoch),
+}
+
+/// One grace period.
+#[derive(Debug)]
 pub(super) struct Period {
     epoch: Epoch,
-    end: Instant,
+    pub(super) end: Instant,
+    is_logged: AtomicBool,
 }
 
 impl Period {
     /// `call` in a form that grants nothing. An acquire is refused, and a release serves no waiter.
     pub(super) fn admit(&self, call: &Call) -> Result<Call, Fault> {
         match call.is_acquire() {
-            true => Err(Fault::InGrace(self.end)),
+            true => Err(self.refuse()),
             false => Ok(call.clone().quiet()),
         }
+    }
+
+    /// The answer to an acquire.
+    pub(super) fn refuse(&self) -> Fault {
+        if !self.is_logged.swap(true, Relaxed) {
+            tracing::warn!(
+                "locks pause briefly on a new, restarted or promoted server, so that holders can \
+                 restore theirs; in tests, add ?grace=0 to the URL"
+            );
+        }
+        Fault::InGrace(self.end)
     }
 }
 
 impl Grace {
-    /// For a new connection to `server`, which replaces one to `before`.
+    /// For a new connection to `server`.
     pub(in crate::backend::redis) fn new(
         config: &Config,
-        recovery: Option<Arc<Recovery>>,
+        router: &Arc<Router>,
         server: &ServerInfo,
-        before: Option<&ServerInfo>,
     ) -> Self {
-        let this = Self {
+        let now = config.clock.now();
+        let sighting = &server.sighting;
+        let mut this = Self {
             config: config.clone(),
-            recovery: recovery.filter(|_| server.run.is_some()),
-            epoch: SetOnce::new(),
-            is_over: AtomicBool::new(false),
-            has_written: AtomicBool::new(false),
+            router: Arc::clone(router),
+            state: Mutex::default(),
+            is_over: AtomicBool::new(router.recovery.is_none()),
+            lacks_scripts: AtomicBool::new(sighting.cache.lacks_scripts),
+            heard: Arc::default(),
+            is_rolled_back: watch::Sender::new(false),
             reclaiming: Mutex::default(),
         };
-        let Some(recovery) = &this.recovery else {
-            this.set_epoch(None);
+        let Some(recovery) = &router.recovery else {
             return this;
         };
-        // A server that has lost all its data looks like a new one. Only a client that has used its
-        // predecessor knows better. Such a client is a witness, and tells the server in `epoch.lua`.
-        let is_witness = match before {
-            // It is the same process, but the last connection may have broken before it could tell.
-            Some(before) if before.run == server.run => before.is_witness.load(SeqCst),
-            // The former process has left a request unanswered, so this client was using it.
-            Some(before) if before.stalls.is_silent() => true,
-            // A first connection has no predecessor, unless it is to a cluster's promoted replica.
-            None if !config.shard.is_successor => false,
-            _ => recovery.is_witness(config),
-        };
-        server.is_witness.store(is_witness, SeqCst);
-        if is_witness {
+        let run = server.run.as_deref();
+        let is_successor = run.is_some_and(|run| !this.recognize(recovery, run));
+        this.hear(now);
+        let epoch = sighting.epoch.as_ref();
+        let is_foreign = |epoch: &Epoch| run.is_some() && epoch.run() != run;
+        if sighting.cache.is_cold || is_successor {
             // The epoch stays unknown, so that the first write runs the script. Until then, a client
             // that knows of no period can hand a lock to one of our waiters, which must not believe it.
-            recovery.expect_grace(config.clock.now().after(config.grace));
-        } else if server.epoch.is_some() {
-            // The handshake has read an epoch of this process, which saves the script's round trip.
-            this.set_epoch(server.epoch);
+            recovery.expect_grace(now.after(config.grace));
+            this.is_rolled_back.send_replace(true);
+        } else if let Some(epoch) = epoch.filter(|it| !is_foreign(it)) {
+            // That saves the script's round trip.
+            this.set_knowledge(Knowledge::Read(epoch.clone()));
         }
         this
     }
 
-    /// Tells the whole client what follows from `epoch`, and only then lets this connection's writes
-    /// go on. A grant thus always reports the loss that preceded it.
-    fn set_epoch(&self, epoch: Option<Epoch>) {
-        if let Some((recovery, epoch)) = self.recovery.as_ref().zip(epoch) {
-            if let Some(end) = epoch.grace_end(self.config.grace) {
+    /// Adopts the process `run`, unless this client last knew another one in its place. A server that
+    /// has lost all its data looks like a new one, so only such a client can tell of the loss.
+    fn recognize(&mut self, recovery: &Recovery, run: &str) -> bool {
+        let slot = self.config.shard.lowest_slot.load(SeqCst);
+        let mut processes = recovery.processes.lock();
+        let known = processes.entry(slot).or_insert_with(|| Process {
+            run: run.into(),
+            heard: Arc::default(),
+        });
+        let is_same = known.run == run;
+        if is_same {
+            self.heard = Arc::clone(&known.heard);
+            self.state.lock().run = Some(run.into());
+        }
+        is_same
+    }
+
+    /// `None` if the user has turned the grace period off, and for a node of a Redlock.
+    pub(super) fn recovery(&self) -> Option<&Recovery> {
+        self.router.recovery.as_ref()
+    }
+
+    /// Notes that the server has answered a request that was `sent` then.
+    pub(in crate::backend::redis) fn hear(&self, sent: Instant) {
+        self.heard.fetch_max(sent.as_nanos(), Relaxed);
+    }
+
+    /// The run id of the process that this client last knew in the place of this one, whose epoch key
+    /// is in `slot`, and for how long it has not heard from it.
+    pub(super) fn last_known(&self, slot: u16) -> Option<(String, Duration)> {
+        // The connection's own comes first, or a primary that gets another's slot would be its successor.
+        let own = self.state.lock().run.clone();
+        let process = match own {
+            Some(run) => self.process(run),
+            None => self.recovery()?.processes.lock().get(&slot)?.clone(),
+        };
+        let heard = Instant::from_nanos(process.heard.load(Relaxed));
+        Some((process.run, self.config.clock.now() - heard))
+    }
+
+    /// Notes that `epoch.lua` has run on the process `run`, which therefore knows of its predecessor.
+    pub(super) fn set_process(&self, slot: u16, run: Option<String>) {
+        if let Some((recovery, run)) = self.recovery().zip(run) {
+            self.state.lock().run = Some(run.clone());
+            recovery.processes.lock().insert(slot, self.process(run));
+        }
+    }
+
+    fn process(&self, run: String) -> Process {
+        let heard = Arc::clone(&self.heard);
+        Process { run, heard }
+    }
+
+    pub(super) fn knowledge(&self) -> Knowledge {
+        self.state.lock().knowledge.clone()
+    }
+
+    /// Tells the whole client what follows from `knowledge`, and only then lets this connection's
+    /// writes go on. A grant thus always reports the loss that preceded it.
+    pub(super) fn set_knowledge(&self, knowledge: Knowledge) {
+        let clock = &self.config.clock;
+        let mut state = self.state.lock();
+        let mut has_begun = false;
+        if let (Some(recovery), Knowledge::Read(epoch)) = (self.recovery(), &knowledge) {
+            recovery.note_loss(epoch.lost_before(clock));
+            // A period keeps the end that was first computed, which calls have been told to wait for.
+            let is_known = |period: &Arc<Period>| period.epoch.first_use == epoch.first_use;
+            if let Some(end) = epoch.grace_end(self.config.grace)
+                && !state.period.as_ref().is_some_and(is_known)
+            {
                 recovery.expect_grace(end);
+                state.period = Some(Arc::new(Period {
+                    epoch: epoch.clone(),
+                    end,
+                    is_logged: AtomicBool::new(false),
+                }));
+                has_begun = true;
             }
-            recovery.note_loss(epoch.lost_before(&self.config.clock));
         }
-        let _ = self.epoch.set(epoch);
+        let is_over = state.period.as_ref().is_none_or(|it| it.end <= clock.now());
+        self.is_over.store(is_over, SeqCst);
+        let former = std::mem::replace(&mut state.knowledge, knowledge);
+        drop(state);
+        if is_over {
+            *self.reclaiming.lock() = HashMap::new();
+        }
+        if has_begun {
+            self.is_rolled_back.send_replace(true);
+            // The guards must be checked, as they are whenever a connection is new.
+            if !matches!(former, Knowledge::Unknown) {
+                self.router.listeners.tell(Event::Reconnected);
+            }
+        }
     }
 
-    /// Whether `calls` must first ask for the [period](Connection::grace_period). Reads never do, so
-    /// that a command such as `status` does not use up the period before the holders are back.
+    /// The period that is running, as far as this connection knows.
+    pub(super) fn period(&self) -> Option<Arc<Period>> {
+        let period = self.state.lock().period.clone();
+        period.filter(|it| self.config.clock.now() < it.end)
+    }
+
+    /// Whether `calls` must first ask for the [period](Connection::grace_period). Reads never do.
     pub(super) fn may_affect<C: Borrow<Call>>(&self, calls: &[C]) -> bool {
-        if calls.iter().all(|it| it.borrow().is_read()) {
-            return false;
-        }
-        self.has_written.store(true, SeqCst);
-        !self.is_over.load(SeqCst)
-    }
-
-    /// Whether a write was sent since this was last asked.
-    pub(in crate::backend::redis) fn take_write(&self) -> bool {
-        self.has_written.swap(false, SeqCst)
-    }
-
-    pub(super) fn reclaiming(&self) -> MutexGuard<'_, HashMap<Owner, watch::Sender<()>>> {
-        self.reclaiming.lock()
+        !self.is_over.load(SeqCst) && !calls.iter().all(|it| it.borrow().is_read())
     }
 
     /// The calls that restore the leases of those `owners` whose guards are valid at this moment.
@@ -162,7 +270,6 @@ impl Grace {
     /// The call of `reclaim.lua`. It carries the period's bounds on the server's clock, so the server
     /// refuses a reclaim that arrives after the end, when others may have been granted the lock.
     fn reclaim(&self, epoch: &Epoch, name: &Name, owner: &Owner, lease: &Reclaim) -> Call {
-        let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let (letter, limit) = wire::mode(lease.mode);
         let granted_millis = lease.granted.map(|it| epoch.server_time_at(it) / 1000);
         Call::new(&RECLAIM, &Keys::new(self.config.prefix(), name).all())
@@ -180,57 +287,22 @@ impl Grace {
 }
 
 impl Connection {
-    /// Whether the server is known to have no epoch, and so no grace period.
-    pub(in crate::backend::redis) fn lacks_epoch(&self) -> bool {
-        matches!(self.grace.epoch.get(), Some(None))
+    /// The grace period, if the server is in one. It asks the server while the epoch is unknown, and
+    /// again after a period's end.
+    pub(super) async fn grace_period(&self) -> Result<Option<Arc<Period>>, Fault> {
+        if self.grace.period().is_none() && !self.grace.is_over.load(SeqCst) {
+            self.learn_epoch().await?;
+        }
+        Ok(self.grace.period())
     }
 
-    /// The grace period, if the server is in one. It takes a round trip while the epoch is unknown.
-    pub(super) async fn grace_period(&self) -> Result<Option<Period>, Fault> {
-        if self.grace.epoch.get().is_none() {
-            // Each caller sends its own request. If they shared one, a caller whose task is not
-            // polled would delay the renewals. The script is idempotent.
-            self.fetch_epoch().await?;
-        }
-        // The key's slot is being migrated, so this call goes without. The next one asks again.
-        let Some(epoch) = self.grace.epoch.get() else {
-            return Ok(None);
-        };
-        let end = epoch.and_then(|it| it.grace_end(self.grace.config.grace));
-        let period = epoch.zip(end.filter(|end| self.grace.config.clock.now() < *end));
-        if period.is_none() {
-            self.grace.is_over.store(true, SeqCst);
-            *self.grace.reclaiming() = HashMap::new();
-        }
-        Ok(period.map(|(epoch, end)| Period { epoch, end }))
+    /// Fails if an acquire whose script the server lacks has met a grace period.
+    pub(in crate::backend::redis) async fn admit_uncached(&self) -> Result<(), Fault> {
+        self.recheck_epoch().await?;
+        self.grace.period().map_or(Ok(()), |it| Err(it.refuse()))
     }
+}
 
-    /// Runs `epoch.lua`. The first client that does so on a process begins its grace period.
-    async fn fetch_epoch(&self) -> Result<(), Fault> {
-        let config = &self.grace.config;
-        let key = config.prefix().epoch(config.shard.lowest_slot.load(SeqCst));
-        let call = Call::new(&EPOCH, &[key]).number(self.server.is_witness.load(SeqCst).into());
-        let epoch = match self.send(&call).await {
-            Ok(reply) => {
-                let run = self.server.run.as_deref().unwrap_or_default();
-                Epoch::of_script(&reply, run, config.clock.now())
-            }
-            Err(fault) if fault.is_elsewhere() => return Ok(()),
-            Err(fault) => match Failure::from(fault) {
-                // An outage must not pass for a server without a period. The caller's own request
-                // has not been sent, whatever became of the script.
-                failure if failure.is_transient() || self.is_broken() => {
-                    return Err(failure.unsent().into());
-                }
-                // An ACL or a proxy forbids the script. Locks still work, and `doctor` reports the risk.
-                failure => {
-                    tracing::debug!(%failure, "locks will not survive a restart or a failover");
-                    None
-                }
-            },
-        };
-        self.grace.set_epoch(epoch);
-        self.server.is_witness.store(false, SeqCst);
-        Ok(())
-    }
+pub(super) fn micros(span: Duration) -> u64 {
+    span.as_micros().try_into().unwrap_or(u64::MAX)
 }

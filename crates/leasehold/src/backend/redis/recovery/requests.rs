@@ -14,9 +14,6 @@ use crate::backend::redis::{
     script::Call,
 };
 
-/// How many repeated releases are sent at once. They are few, so that a fleet's delay no reclaim.
-const REPEATS_IN_FLIGHT: usize = 16;
-
 impl Connection {
     /// Runs a script.
     pub(in crate::backend::redis) async fn run(&self, call: &Call) -> Result<Value, Fault> {
@@ -60,24 +57,6 @@ impl Connection {
         self.send_asking(&call).await
     }
 
-    /// In a grace period, repeats the client's latest releases of readers and permits, the last first.
-    /// A new holder would otherwise join those that a rollback has restored, and get their old token.
-    pub(in crate::backend::redis) async fn repeat_releases(&self) {
-        self.grace.epoch.wait().await;
-        let Some(recovery) = (self.grace.recovery.as_ref()).filter(|it| it.may_be_in_grace())
-        else {
-            return;
-        };
-        for releases in recovery.shared_releases().rchunks(REPEATS_IN_FLIGHT) {
-            let Ok(Some(period)) = self.grace_period().await else {
-                return;
-            };
-            let calls = Vec::from_iter(releases.iter().map(|it| it.call(&self.grace.config)));
-            // Errors are expected, because in a cluster another primary may have the name.
-            let _ = self.run_in_grace(&period, &calls, Timeouts::CALL).await;
-        }
-    }
-
     /// Runs `calls` behind their reclaims. Only the calls' own replies count: if a reclaim is refused,
     /// the renewal behind it finds the lock missing or taken.
     async fn run_in_grace<C: Borrow<Call> + Sync>(
@@ -94,7 +73,13 @@ impl Connection {
         // waits, or the guard has already ended, and the request gets no lease to reclaim.
         let mut in_flight = Vec::new();
         for &owner in &owners {
-            let reclaiming = (self.grace.reclaiming().entry(owner.clone()).or_default()).clone();
+            let reclaiming = (self
+                .grace
+                .reclaiming
+                .lock()
+                .entry(owner.clone())
+                .or_default())
+            .clone();
             match is_release {
                 true => reclaiming.closed().await,
                 false => in_flight.push(reclaiming.subscribe()),

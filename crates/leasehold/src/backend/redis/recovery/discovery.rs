@@ -1,0 +1,204 @@
+//! Reads and writes the epoch key, from which a connection learns of a grace period and of a loss.
+//!
+//! The handshake only reads it, so that a command such as `status` does not use up the period before
+//! the holders are back. `epoch.lua` runs before the first write unless that read was enough. It runs
+//! again whenever there is a reason, because a proxy can move a connection to another process:
+//!
+//! - A period has ended, in which another client may have dated a loss.
+//! - The server lacks an acquire script.
+//! - A holder finds that the key has changed, or that its lock is gone.
+//! - A job is about to start late.
+
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+
+use leasehold_core::Instant;
+use redis::{Pipeline, Value};
+
+use super::{
+    cache::{self, Cache},
+    epoch::Epoch,
+    grace::{Knowledge, micros},
+};
+use crate::backend::{
+    Failure,
+    redis::{
+        config::Config,
+        connection::{Connection, Fault},
+        reply::string,
+        script::{Call, EPOCH},
+    },
+};
+
+/// What the handshake has read of the script cache and the epoch key.
+#[derive(Clone, Debug, Default)]
+pub(in crate::backend::redis) struct Sighting {
+    pub(super) cache: Cache,
+    pub(super) epoch: Option<Epoch>,
+}
+
+impl Sighting {
+    /// Adds the commands whose replies [`Self::read`] takes.
+    pub(in crate::backend::redis) fn ask(questions: &mut Pipeline, config: &Config) {
+        questions.add_command(Cache::question(config));
+        questions.cmd("GET").arg(config.epoch_key()).cmd("TIME");
+    }
+
+    pub(in crate::backend::redis) fn read(replies: &[Value], received: Instant) -> Self {
+        let [cached, key, time] = replies else {
+            return Self::default();
+        };
+        Self {
+            cache: Cache::read(cached),
+            epoch: Epoch::of_key(key, time, received),
+        }
+    }
+}
+
+impl Connection {
+    /// Runs `epoch.lua` because the process may be another one than this connection has known.
+    pub(in crate::backend::redis) async fn recheck_epoch(&self) -> Result<(), Fault> {
+        self.write_epoch("write", true).await
+    }
+
+    /// The same if `value`, which the key has now, is news.
+    pub(in crate::backend::redis) async fn compare_epoch(
+        &self,
+        value: &Value,
+    ) -> Result<(), Fault> {
+        let is_news = match &self.grace.knowledge() {
+            _ if matches!(value, Value::ServerError(_)) => false,
+            Knowledge::Unknown => true,
+            Knowledge::Refused => false,
+            Knowledge::Read(epoch) => string(value) != Some(&epoch.value),
+        };
+        match is_news {
+            true => self.recheck_epoch().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Runs `epoch.lua` before a write, because the epoch is unknown or its period has just ended.
+    pub(super) async fn learn_epoch(&self) -> Result<(), Fault> {
+        let asks_cache = self.grace.lacks_scripts.load(SeqCst);
+        self.write_epoch("write", asks_cache).await
+    }
+
+    /// Makes a promoted server date its loss, although no client may have seen the failover.
+    pub(in crate::backend::redis) async fn announce_late_start(&self) -> Result<(), Fault> {
+        self.write_epoch("late", true).await
+    }
+
+    /// The first client that runs `epoch.lua` on a process begins its grace period.
+    ///
+    /// Each caller sends its own requests, which are idempotent. If they shared them, a caller whose
+    /// task is not polled would delay the renewals.
+    async fn write_epoch(&self, purpose: &str, asks_cache: bool) -> Result<(), Fault> {
+        let grace = &self.grace;
+        let mut cache = Cache::default();
+        // The handshake's answer would not do. Another client may have had the period since, and a
+        // flush may have removed its key.
+        if asks_cache {
+            let mut question = Pipeline::new();
+            question.add_command(Cache::question(&grace.config));
+            let mut replies = self.ask_all(&question).await.map_err(unsent)?;
+            cache = Cache::read(&replies.pop().unwrap_or(Value::Nil));
+            grace.lacks_scripts.store(cache.lacks_scripts, SeqCst);
+        }
+        let slot = grace.config.shard.lowest_slot.load(SeqCst);
+        let (knew, silence) = grace.last_known(slot).unwrap_or_default();
+        let call = self.epoch_call(slot, purpose, cache.is_cold, &knew, silence);
+        match self.send_as_it_is(&call).await {
+            Ok(reply) => match Epoch::of_script(&reply, grace.config.clock.now()) {
+                Some((epoch, run)) => {
+                    grace.set_process(slot, run.or_else(|| self.server.run.clone()));
+                    grace.set_knowledge(Knowledge::Read(epoch));
+                }
+                None => grace.set_knowledge(Knowledge::Refused),
+            },
+            // The key's slot is being migrated, so this call goes without. The next one asks again.
+            Err(fault) if fault.is_elsewhere() => return Ok(()),
+            Err(fault) => match Failure::from(fault) {
+                // An outage must not pass for a server without a period.
+                failure if failure.is_transient() || self.is_broken() => {
+                    return Err(failure.unsent().into());
+                }
+                // An ACL or a proxy forbids the script. Locks still work, and `doctor` reports the risk.
+                failure => {
+                    tracing::debug!(%failure, "locks will not survive a restart or a failover");
+                    grace.set_knowledge(Knowledge::Refused);
+                }
+            },
+        }
+        // Of many callers at a period's end, only the first loads the scripts.
+        let loads = match grace.period() {
+            Some(_) if cache.is_cold => cache::load_mark(&grace.config),
+            None if cache.lacks_scripts && grace.lacks_scripts.swap(false, SeqCst) => {
+                cache::load_scripts()
+            }
+            _ => return Ok(()),
+        };
+        // If the server refuses that, each script is sent at its first use.
+        self.ask_all(&loads).await.map(drop).map_err(unsent)
+    }
+
+    /// Before when this server may have lost writes, also if no client has written to it yet.
+    pub(in crate::backend::redis) async fn lost_before(&self) -> Result<Option<Duration>, Fault> {
+        if self.grace.recovery().is_none() {
+            return Ok(None);
+        }
+        let config = &self.grace.config;
+        let mut questions = Pipeline::new();
+        questions.cmd("GET").arg(config.epoch_key()).cmd("TIME");
+        let mut epoch = match &self.ask_all(&questions).await?[..] {
+            [key, time] => Epoch::of_key(key, time, config.clock.now()),
+            _ => None,
+        };
+        let runs = (epoch.as_ref().and_then(Epoch::run)).zip(self.server.run.as_deref());
+        if runs.is_some_and(|(stored, current)| stored != current) {
+            epoch = self.preview_epoch().await?.map(|it| it.0).or(epoch);
+        }
+        Ok(epoch.and_then(|it| it.lost_before(&config.clock)))
+    }
+
+    /// Whether `epoch.lua` is told a run id; `None` if the server refuses it, and so has no period.
+    pub(in crate::backend::redis) async fn has_run_id(&self) -> Result<Option<bool>, Fault> {
+        if matches!(self.grace.knowledge(), Knowledge::Refused) {
+            return Ok(None);
+        }
+        Ok(self.preview_epoch().await?.map(|(_, run)| run.is_some()))
+    }
+
+    /// What `epoch.lua` would write for a client that knows nothing, and the run id that it is told.
+    async fn preview_epoch(&self) -> Result<Option<(Epoch, Option<String>)>, Fault> {
+        let config = &self.grace.config;
+        let slot = config.shard.lowest_slot.load(SeqCst);
+        let call = self.epoch_call(slot, "read", false, "", Duration::ZERO);
+        match self.send_as_it_is(&call).await {
+            Ok(reply) => Ok(Epoch::of_script(&reply, config.clock.now())),
+            Err(Fault::Refused(_)) => Ok(None),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    fn epoch_call(
+        &self,
+        slot: u16,
+        purpose: &str,
+        is_cold: bool,
+        knew: &str,
+        silence: Duration,
+    ) -> Call {
+        let config = &self.grace.config;
+        Call::new(&EPOCH, &[config.prefix().epoch(slot)])
+            .arg(purpose)
+            .number(is_cold.into())
+            .number(micros(config.grace))
+            .arg(knew)
+            .number(micros(silence))
+    }
+}
+
+/// The caller's own request has not been sent, whatever became of this one.
+fn unsent(fault: Fault) -> Fault {
+    Failure::from(fault).unsent().into()
+}

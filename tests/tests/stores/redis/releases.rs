@@ -1,0 +1,57 @@
+//! Releases that a crash has undone, because the snapshot is from before them.
+
+use leasehold::Guard;
+use leasehold_testkit::{UnlessBusy, servers::Data};
+
+use super::{
+    crash::{SLOW_GRACE, snapshotting},
+    peer::{LONG, SOON},
+};
+use crate::common::{connect, cycle};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_shared_token_falls_after_a_crash() {
+    let mut server = snapshotting().await;
+    let client = connect(&(server.url() + SLOW_GRACE)).await;
+    let (book, pool) = (client.rw_lock("book"), client.semaphore("pool", 3));
+    let (book, pool) = (book.with_ttl(LONG), pool.with_ttl(LONG));
+    let share = async || [book.read().await.unwrap(), pool.acquire().await.unwrap()];
+    let release = async |[first, second]: [Guard; 2]| {
+        let tokens = [first.fencing_token(), second.fencing_token()];
+        tokio::try_join!(first.release(), second.release()).unwrap();
+        tokens
+    };
+    let restored = share().await;
+    server.cli(&["SAVE"]);
+    release(restored).await;
+    let lost = release(share().await).await;
+    // They must not displace the shared releases from the client's memory.
+    for _ in 0..1024 {
+        cycle(&client.lock("busy")).await;
+    }
+    server.restart(Data::Kept);
+    let next = release(share().await).await;
+    assert!(next[0] > lost[0] && next[1] > lost[1], "{lost:?}, {next:?}");
+}
+
+/// The former holder holds nothing, and makes no further call.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_released_mutex_is_free_after_a_crash() {
+    let mut server = snapshotting().await;
+    let client = connect(&server.url()).await;
+    let (plain, kept) = (client.lock("plain"), client.lock("kept"));
+    let guards = [
+        kept.with_min_hold(LONG).acquire().await.unwrap(),
+        plain.with_ttl(LONG).acquire().await.unwrap(),
+    ];
+    server.cli(&["SAVE"]);
+    let [kept, plain] = guards;
+    plain.release().await.unwrap();
+    kept.release().await.unwrap();
+    server.restart(Data::Kept);
+    let rival = connect(&server.url()).await;
+    cycle(&rival.lock("plain").with_wait(SOON)).await;
+    assert!(rival.lock("kept").try_acquire().await.was_busy());
+    let value = server.cli(&["GET", "lock:kept"]);
+    assert!(value.starts_with("~kept;"), "{value}");
+}
