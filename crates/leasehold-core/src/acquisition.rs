@@ -207,6 +207,7 @@ impl Acquisition {
         self.last = Last::Answered;
         let asked = self.sent.back().map_or(now, |&(_, sent)| sent);
         match answer {
+            Attempt::Granted(grant) if grant.is_found => Next::Confirm(grant.token),
             Attempt::Granted(grant) => self.judge(now, *grant, asked, dice),
             Attempt::Queued(queued) => {
                 self.ticket = Some(queued.ticket);

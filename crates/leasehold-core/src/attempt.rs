@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::{FencingToken, Holder, Instant, Mode, Name, Owner, Ttl};
+use crate::{FencingToken, Holder, Instant, Mode, Name, Owner, Ttl, acquisition::handed_over};
 
 /// One attempt to take a lock.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl Wait {
 #[allow(clippy::exhaustive_enums)] // a driver that ignores an answer would be wrong
 pub enum Attempt {
     /// The caller holds the lock, now or already: the lease has at least [`Grant::first`] left,
-    /// counted from the moment this attempt was sent.
+    /// counted from the moment this attempt was sent, unless it was only [found](Grant::found).
     Granted(Grant),
     /// The caller waits in the queue.
     Queued(Queued),
@@ -109,6 +109,8 @@ pub struct Grant {
     /// How long the lease lasts until it is renewed: longer with a minimum hold, shorter for one
     /// that [waited](crate::acquisition::handed_over).
     pub first: Ttl,
+    /// The attempt has only [found](Self::found) the lease, and has not lengthened it.
+    pub is_found: bool,
     /// The store may have lost writes from before this time, in a crash or a failover. A job that was
     /// due earlier may thus have run without a trace. It counts from 1970 on the caller's wall clock.
     pub lost_before: Option<Duration>,
@@ -122,7 +124,19 @@ impl Grant {
             token,
             ttl,
             first: ttl,
+            is_found: false,
             lost_before: None,
+        }
+    }
+
+    /// The lease that a release has handed to a waiter for `ttl`, as a read finds it. It counts from
+    /// the waiter's first attempt, because the release may have been drafted before any later one.
+    #[must_use]
+    pub fn found(token: FencingToken, ttl: Ttl) -> Self {
+        Self {
+            first: handed_over(ttl),
+            is_found: true,
+            ..Self::new(token, ttl)
         }
     }
 

@@ -36,13 +36,6 @@ const HINTED: Register = Register {
     ..HAND_OVER
 };
 
-/// The same within one process.
-const LOCAL: Register = Register {
-    hand_off: HandOff::Local,
-    rates: [1_000, 1_000],
-    ..HAND_OVER
-};
-
 /// A free name is claimed, as on PostgreSQL. [`crate::claim`] checks its token and its withdrawal.
 const CLAIMS: Register = Register {
     claims: true,
@@ -74,7 +67,6 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("register: one waits for another", Register::DESIGN),
         ("register: a release hands over", HAND_OVER),
         ("register: a waiter renews from a hint", HINTED),
-        ("register: a hand-off within one process", LOCAL),
         ("register: a free name is claimed", CLAIMS),
         ("register: a repeat passes an unanswered write", REPEATS),
         ("register: a standby that lags takes over", FAILOVER),
@@ -118,16 +110,6 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         (
             "a hand-over counts from the last attempt",
             broken(Mutant::CountsFromLastAttempt, HAND_OVER),
-            EXCLUSION,
-        ),
-        (
-            "a local hand-off counts from the reply",
-            broken(Mutant::CountsFromReply, LOCAL),
-            EXCLUSION,
-        ),
-        (
-            "a local hand-off's TTL is not written",
-            broken(Mutant::ExtendsUnwritten, LOCAL),
             EXCLUSION,
         ),
         (

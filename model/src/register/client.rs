@@ -21,7 +21,7 @@ impl Register {
     pub(super) const fn tick(&self) -> u64 {
         match self.hand_off {
             HandOff::Short => TICK,
-            HandOff::Hinted | HandOff::Local => 15 * TICK,
+            HandOff::Hinted => 15 * TICK,
         }
     }
 
@@ -31,11 +31,6 @@ impl Register {
 
     /// A client's clock.
     pub(super) fn clock(&self, state: &State, at: usize) -> Instant {
-        let at = if self.hand_off == HandOff::Local {
-            0
-        } else {
-            at
-        };
         let origin = [1_000_000_000_000, 77_000_000_000_000][at];
         Instant::from_nanos(origin + u64::from(state.now) * self.tick() * self.rates[at] * 1_000)
     }
@@ -60,7 +55,7 @@ impl Register {
             };
             client.late = client.late.take().filter(may_win);
             if !matches!(client.stage, Stage::Asking(_)) {
-                (client.notification, client.full_grant) = (None, None);
+                client.notification = None;
             }
             if !matches!(client.stage, Stage::Asking(_) | Stage::Confirming(..)) {
                 client.hint = None;
@@ -219,17 +214,9 @@ impl Register {
             Mutant::CountsFromLastAttempt => client.attempts - 1,
             _ => seq,
         };
-        let mut next = acquisition.pushed(now, token, seq);
-        if let Some((_, began)) = client
-            .full_grant
-            .take()
-            .filter(|it| next == Next::Confirm(it.0))
-        {
-            let renewed = Some(Renewed::Renewed(self.ttl()));
-            next = Arc::make_mut(acquisition).confirmed(now, began, token, renewed, 0);
-        }
+        let next = acquisition.pushed(now, token, seq);
         // An attempt that is under way is left to itself.
-        if let Some(Call::Sent(_, draft, _)) = client.call.take() {
+        if let Some(Call::Sent(_, draft)) = client.call.take() {
             client.name.cache.unanswered(&draft);
             client.late = Some(draft);
         }

@@ -14,7 +14,7 @@ use stateright::{Model, Property};
 
 pub use self::{
     failover::Primary,
-    state::{Asked, Call, Cell, Client, FullGrant, Stage, State},
+    state::{Asked, Call, Cell, Client, Stage, State},
 };
 
 mod client;
@@ -54,10 +54,6 @@ pub enum Mutant {
     BelievesClocks,
     /// A client forgets what it has seen.
     ForgetsExpiries,
-    /// A waiter of the releasing process counts its full TTL from the write's reply.
-    CountsFromReply,
-    /// That TTL is promised, and not written.
-    ExtendsUnwritten,
     /// A renewal is answered from a hint, without a write.
     TrustsHints,
     /// An acquire ignores the grace period.
@@ -75,8 +71,6 @@ pub enum HandOff {
     Short,
     /// It renews, and begins with the value that its notification carried.
     Hinted,
-    /// Both clients are one process, whose release writes it.
-    Local,
 }
 
 /// A model: the clocks, and what the demon may do.
@@ -260,7 +254,7 @@ impl Model for Register {
             }),
             Property::sometimes("a repeat writes", |model: &Self, state: &State| {
                 let call = &state.clients[0].call;
-                !model.repeats || matches!(call, Some(Call::Sent(it, ..)) if it.round.is_repeat())
+                !model.repeats || matches!(call, Some(Call::Sent(it, _)) if it.round.is_repeat())
             }),
             Property::sometimes("the second holds", |_: &Self, state: &State| {
                 matches!(state.clients[1].stage, Stage::Holding(..))

@@ -9,7 +9,7 @@ use leasehold_core::{
     round::{Conditions, Source, Step},
 };
 
-use super::{Asked, Call, FullGrant, HandOff, InjectedFault, Mutant, Register, State};
+use super::{Asked, Call, InjectedFault, Mutant, Register, State};
 
 /// The token that the store chooses for a claim. Only a reclaim needs a greater one.
 const TOKEN: u64 = 7;
@@ -37,7 +37,7 @@ impl Register {
             }
             Call::Claim(asked) => {
                 let draft = asked.round.claim(TOKEN, self.clocks(state, at));
-                self.send(state, at, asked, draft, None, fault);
+                self.send(state, at, asked, draft, fault);
                 Some(())
             }
             Call::Sent(..) => None,
@@ -46,7 +46,7 @@ impl Register {
 
     /// The write or claim of `at` arrives, and so does the answer.
     pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
-        let Some(Call::Sent(asked, mut draft, full_grant)) = state.clients[at].call.take() else {
+        let Some(Call::Sent(asked, mut draft)) = state.clients[at].call.take() else {
             return None;
         };
         let mut asked = Arc::unwrap_or_clone(asked);
@@ -72,12 +72,6 @@ impl Register {
             _ if round.is_repeat() => drop(name.cache.recall()),
             Source::Assumed => name.claimed(&draft, version?),
             _ => name.wrote(&draft, version, false),
-        }
-        if let Some((token, mut began)) = full_grant {
-            if self.mutant == Mutant::CountsFromReply {
-                began = self.clock(state, at);
-            }
-            state.clients[1 - at].full_grant = Some((token, began));
         }
         self.answered(state, at, asked.sent, &draft.answers[0]);
         Some(())
@@ -115,10 +109,7 @@ impl Register {
                 let step = self.apply(state, at, &mut asked, known);
                 return self.perform(state, at, asked, step, fault);
             }
-            Step::Write(mut draft, began) => {
-                let full_grant = self.extend_hand_off(state, at, &mut draft, began);
-                self.send(state, at, Arc::new(asked), draft, full_grant, fault?);
-            }
+            Step::Write(draft) => self.send(state, at, Arc::new(asked), draft, fault?),
             Step::Done(answers) => self.answered(state, at, asked.sent, &answers[0]),
             Step::Contended(_) | Step::Locked => self.failed(state, at, asked.sent),
         }
@@ -151,9 +142,9 @@ impl Register {
         };
         let (base, name) = (state.base(), &mut state.clients[at].name);
         let step = round.apply(name, known, base, &conditions, clocks);
-        state.starved |= is_entitled && matches!(&step, Step::Write(it, _) if is_held(&it.before));
+        state.starved |= is_entitled && matches!(&step, Step::Write(it) if is_held(&it.before));
         match step {
-            Step::Write(draft, _) if skips_write(&draft) => Step::Done(draft.answers),
+            Step::Write(draft) if skips_write(&draft) => Step::Done(draft.answers),
             step => step,
         }
     }
@@ -164,12 +155,11 @@ impl Register {
         at: usize,
         asked: Arc<Asked>,
         draft: Draft<u64>,
-        full_grant: Option<FullGrant>,
         fault: InjectedFault,
     ) {
         let client = &mut state.clients[at];
         if fault == InjectedFault::Heard {
-            client.call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
+            client.call = Some(Call::Sent(asked, Arc::new(draft)));
             return;
         }
         if asked.round.source() != Source::Assumed && !asked.round.is_repeat() {
@@ -178,22 +168,6 @@ impl Register {
         asked.round.failed(&mut client.name, true);
         client.late = Some(Arc::new(draft));
         self.failed(state, at, asked.sent);
-    }
-
-    /// Gives the other client its full TTL, if it is of this process and `draft` hands it the lock.
-    fn extend_hand_off(
-        &self,
-        state: &State,
-        at: usize,
-        draft: &mut Draft<u64>,
-        began: Instant,
-    ) -> Option<FullGrant> {
-        let other = (self.hand_off == HandOff::Local).then(|| self.owner(state, 1 - at))?;
-        let grant = match self.mutant {
-            Mutant::ExtendsUnwritten => draft.clone().extend_hand_off(&other),
-            _ => draft.extend_hand_off(&other),
-        };
-        Some((grant?.token, began))
     }
 
     /// Whether the lease in `known` must be over for this client: it has watched it for as long as

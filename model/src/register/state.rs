@@ -29,11 +29,8 @@ pub enum Call {
     /// It is about to claim the name.
     Claim(Arc<Asked>),
     /// It has sent this.
-    Sent(Arc<Asked>, Arc<Draft<u64>>, Option<FullGrant>),
+    Sent(Arc<Asked>, Arc<Draft<u64>>),
 }
-
-/// The token of a hand-off with a full TTL, and from when that counts.
-pub type FullGrant = (FencingToken, Instant);
 
 /// A round, and since when its answer counts.
 #[derive(Clone, Debug)]
@@ -103,8 +100,6 @@ pub struct Client {
     pub notification: Option<(FencingToken, u32)>,
     /// The value that came with that.
     pub hint: Option<Arc<Known<u64>>>,
-    /// What its own process has written for it.
-    pub full_grant: Option<FullGrant>,
     /// The token of a lease that only the former server has confirmed.
     pub unconfirmed: Option<FencingToken>,
     /// How many calls it has begun.

@@ -15,8 +15,8 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Attempt, Busy, Counter, Grant, Instant, Owner, Queued,
-    entry::{Entry, Member, Notice, NoticeKind, Turn},
+    Attempt, Busy, Counter, Instant, Owner, Queued,
+    entry::{Entry, Notice, NoticeKind, Turn},
 };
 
 mod age;
@@ -94,24 +94,6 @@ pub struct Draft<V> {
     pub notices: Vec<Notice>,
     /// Whether it has to be written; else the answers stand as they are if the value was just read.
     pub matters: bool,
-}
-
-impl<V> Draft<V> {
-    /// Gives `owner` its full TTL at once, if this draft hands it the lock. Once the draft is
-    /// written, the grant counts from before the [`LocalClocks`] that it was made with.
-    pub fn extend_hand_off(&mut self, owner: &Owner) -> Option<Grant> {
-        let ttl = self.before.queue.iter().find(|it| it.owner == *owner)?.ttl;
-        let token = self.notices.iter().find_map(|it| match it.kind {
-            NoticeKind::Granted { token, .. } if it.owner == *owner => Some(token),
-            _ => None,
-        })?;
-        let is_it = |it: &&mut Member| it.owner == *owner && it.token == token && !it.kept;
-        for entry in [&mut self.entry, &mut self.value.entry] {
-            let member = entry.members.iter_mut().find(is_it)?;
-            member.expires = member.expires.max(member.granted.after(ttl.get()));
-        }
-        Some(Grant::new(token, ttl))
-    }
 }
 
 /// What one process knows of a name.

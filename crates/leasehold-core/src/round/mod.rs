@@ -75,10 +75,10 @@ pub enum Step<V> {
     Read { at: Option<Instant>, opens: bool },
     /// Read the clocks, and call [`Round::apply`] with this value.
     Apply(Known<V>),
-    /// Write the draft, which was made after that instant. A win ends the round with the draft's
-    /// answers, and a loss goes to [`Round::lost`]. Except in a repeat, the caller must report a
-    /// win to [`NameState::wrote`], and an unanswered or cancelled write to [`NameCache::unanswered`].
-    Write(Draft<V>, Instant),
+    /// Write the draft. A win ends the round with the draft's answers, and a loss goes to
+    /// [`Round::lost`]. Except in a repeat, the caller must report a win to [`NameState::wrote`], and
+    /// an unanswered or cancelled write to [`NameCache::unanswered`].
+    Write(Draft<V>),
     /// Wait until then, call [`Round::retain`], and then [`Round::resume`].
     Pause(Instant),
     /// The round ends without a write.
@@ -191,11 +191,11 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         let mints_token = draft.value.last_token != last_token;
         match self.source {
-            Source::Store if draft.matters => Step::Write(draft, conditions.now),
+            Source::Store if draft.matters => Step::Write(draft),
             Source::Store => Step::Done(draft.answers),
             // Any other value proves nothing until a write has replaced it. A new token also needs
             // the store's current floor, because a failover may have lost commits.
-            _ if draft.matters && !mints_token => Step::Write(draft, conditions.now),
+            _ if draft.matters && !mints_token => Step::Write(draft),
             _ => self.read_at(None),
         }
     }

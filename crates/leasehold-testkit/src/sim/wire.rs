@@ -11,9 +11,9 @@ use std::{
 
 use leasehold::{
     backend::{
-        self, Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, EVENT_BUFFER,
-        Event, Events, Failure, HandOff, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
-        Replies, Request, memory::Memory,
+        self, Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, DropGuard,
+        EVENT_BUFFER, Event, Events, Failure, MultiAttempt, Name, Owner, Released, Renewal,
+        Renewed, Replies, Request, memory::Memory,
     },
     clock::Clock,
 };
@@ -156,7 +156,7 @@ impl Wire {
 }
 
 impl Backend for Wire {
-    backend::forward!(to self.store, except attach, acquire, renew, release, detach, acquire_all, downgrade, annotate, expect_hand_off);
+    backend::forward!(to self.store, except attach, acquire, renew, release, detach, acquire_all, downgrade, annotate, keep_place);
 
     fn attach(&self, client: ClientHandle) -> Attachment {
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
@@ -255,7 +255,7 @@ impl Backend for Wire {
         })
     }
 
-    fn expect_hand_off(&self, _: &Owner) -> Option<HandOff> {
+    fn keep_place(&self, _: &Owner) -> Option<DropGuard> {
         None
     }
 }

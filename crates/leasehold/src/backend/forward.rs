@@ -71,9 +71,7 @@ macro_rules! __forward {
                 request: &$crate::backend::Request,
                 since: $crate::backend::Instant,
             ) -> Option<$crate::backend::Holder>;
-            plain expect_hand_off(
-                owner: &$crate::backend::Owner,
-            ) -> Option<$crate::backend::HandOff>;
+            plain keep_place(owner: &$crate::backend::Owner) -> Option<$crate::backend::DropGuard>;
         );
     };
     (@each $own:tt $this:ident $target:tt $via:tt $($kind:ident $name:ident $args:tt -> $out:ty;)+) => {
@@ -98,7 +96,7 @@ macro_rules! __forward {
     (@method diagnose [diagnose $($own:ident)*] $($rest:tt)*) => {};
     (@method explain_timeout [explain_timeout $($own:ident)*] $($rest:tt)*) => {};
     (@method known_blocker [known_blocker $($own:ident)*] $($rest:tt)*) => {};
-    (@method expect_hand_off [expect_hand_off $($own:ident)*] $($rest:tt)*) => {};
+    (@method keep_place [keep_place $($own:ident)*] $($rest:tt)*) => {};
     (@method $name:ident [$other:ident $($own:ident)*] $($rest:tt)*) => {
         $crate::__forward!(@method $name [$($own)*] $($rest)*);
     };

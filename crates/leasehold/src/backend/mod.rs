@@ -14,6 +14,8 @@ pub use leasehold_core::{
     NodeView, Owner, Queued, Reclaim, Released, Renewal, Renewed, Request, Status, Ttl, Wait,
     Waiting,
 };
+#[doc(hidden)]
+pub use tokio_util::sync::DropGuard;
 
 pub use self::{
     attachment::Attachment,
@@ -40,7 +42,6 @@ pub use self::{
         prefix::{PREFIX_IS_EMPTY, check_prefix_variable},
     },
     failure::Cause,
-    hand_off::HandOff,
 };
 pub use crate::connect::connect;
 
@@ -57,7 +58,6 @@ mod failure;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
 mod forward;
-mod hand_off;
 mod handle;
 pub mod health;
 pub(crate) mod hedge;
@@ -303,11 +303,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Says that `owner` waits in this process. If a write of this process hands it the lock, the
-    /// store may give it its full TTL at once, and says so through the result. Dropping the result
-    /// tells the store that the wait has ended.
+    /// Says that `owner` was queued, and that its call goes on waiting until the result is dropped.
+    /// A store with [fresh owners](Capabilities::fresh_owners) keeps the call's place for that long,
+    /// because none of its releases says that the wait has ended.
     #[doc(hidden)]
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+    fn keep_place(&self, owner: &Owner) -> Option<DropGuard> {
         let _ = owner;
         None
     }

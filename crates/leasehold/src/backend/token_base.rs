@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, ClientHandle, Cursor, Event, Failure,
-    FencingToken, Grant, HandOff, Holder, Instant, MultiAttempt, Name, Owner, Renewal, Renewed,
-    Replies, Request, ScanStep, Status,
+    FencingToken, Grant, Holder, Instant, MultiAttempt, Name, Renewal, Renewed, Replies, Request,
+    ScanStep, Status,
 };
 
 /// The store below, and by how much.
@@ -63,7 +63,7 @@ fn raised(token: FencingToken, base: u64) -> FencingToken {
 #[deny(clippy::missing_trait_methods)] // a new method must reach the store
 impl Backend for TokenBase {
     super::forward!(to self.below, except attach, acquire, renew, detach, acquire_all, downgrade,
-        annotate, inspect, scan, known_blocker, expect_hand_off);
+        annotate, inspect, scan, known_blocker);
 
     fn attach(&self, mut client: ClientHandle) -> Attachment {
         let base = self.base;
@@ -173,12 +173,6 @@ impl Backend for TokenBase {
         let mut holder = self.below.known_blocker(request, since)?;
         self.holder(&mut holder);
         Some(holder)
-    }
-
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
-        let mut hand_off = self.below.expect_hand_off(owner)?;
-        hand_off.token_base += self.base;
-        Some(hand_off)
     }
 }
 

@@ -24,7 +24,7 @@ struct Wrapper(Arc<dyn Backend>);
 
 impl Backend for Wrapper {
     backend::forward!(to self.0, except acquire_all, downgrade, annotate, ask_to_release, diagnose,
-        explain_timeout, known_blocker, expect_hand_off);
+        explain_timeout, known_blocker, keep_place);
 }
 
 async fn wrapped(server: &RedisServer) -> Client {

@@ -35,7 +35,7 @@ pub use self::config::{Config, Settings};
 use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, streaks::Streaks};
 use super::{
     Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Event,
-    Failure, Finding, HandOff, MultiAttempt, Replies, ScanStep,
+    Failure, Finding, MultiAttempt, Replies, ScanStep,
     common::activity::track,
     node::{Node, Unmarked},
 };
@@ -200,7 +200,7 @@ impl Backend for Redlock {
         })
     }
 
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+    fn keep_place(&self, owner: &Owner) -> Option<DropGuard> {
         self.queue.take_place(owner)
     }
 

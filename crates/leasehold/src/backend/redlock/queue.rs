@@ -10,6 +10,7 @@ use std::{
 
 use leasehold_core::{Instant, Name, Owner, Request, quorum::pause};
 use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     nodes::Nodes,
@@ -17,7 +18,7 @@ use super::{
     waiters::{Group, STAGGER, Waiters},
 };
 use crate::{
-    backend::{Event, HandOff, common::listeners::Listeners, node::NodeEvent},
+    backend::{Event, common::listeners::Listeners, node::NodeEvent},
     sync::Mutex,
 };
 
@@ -58,11 +59,13 @@ impl WaitQueue {
     }
 
     /// Gives the waiter whose first `owner` this is a place, until the result is dropped.
-    pub(super) fn take_place(self: &Arc<Self>, owner: &Owner) -> Option<HandOff> {
+    pub(super) fn take_place(self: &Arc<Self>, owner: &Owner) -> Option<DropGuard> {
         let (name, ticket) = self.waiters().take_place(owner)?;
-        let ((mut wait, guard), this) = (HandOff::channel(), Arc::clone(self));
+        let wait = CancellationToken::new();
+        let guard = wait.clone().drop_guard();
+        let this = Arc::clone(self);
         self.nodes.spawn(async move {
-            wait.closed().await;
+            wait.cancelled().await;
             this.drop_place(&name, ticket);
             this.waiters().remove(&name, ticket);
         });

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    ClientId, Instant,
+    ClientId,
     entry::{Entry, Notice, NoticeKind},
     register::{Answer, Command, Draft, Grace, Known, LocalClocks, Moment, Value},
     round::Conditions,
 };
 
 use super::{
-    hand_off::{Extended, NEXT_UP},
+    hand_off::NEXT_UP,
     interface::{Change, Found, Register},
     rollback::stale_token,
     store::Shared,
@@ -25,7 +25,6 @@ use crate::backend::{
 pub(super) struct Encoded<V> {
     pub(super) name: Name,
     pub(super) next: Draft<V>,
-    pub(super) extended: Vec<Extended>,
     key: String,
     text: String,
     notifications: Vec<(ClientId, String)>,
@@ -160,20 +159,12 @@ impl<R: Register> Shared<R> {
         })
     }
 
-    /// With `began`, which precedes the draft, a local waiter that it serves gets a full TTL.
-    pub(super) fn encode(
-        &self,
-        name: &Name,
-        mut next: Draft<R::Version>,
-        began: Option<Instant>,
-    ) -> Encoded<R::Version> {
-        let extended = began.map_or_else(Vec::new, |it| self.waiters.extend(&mut next, it));
+    pub(super) fn encode(&self, name: &Name, next: Draft<R::Version>) -> Encoded<R::Version> {
         Encoded {
             key: self.key(name),
             text: wire::to_text(&next.value),
             notifications: self.notifications(name, &next),
             name: name.clone(),
-            extended,
             next,
         }
     }

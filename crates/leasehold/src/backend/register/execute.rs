@@ -82,9 +82,9 @@ impl<R: Register> Shared<R> {
                     clocks.grace = self.grace(&round.commands);
                     (self.names).at(name, |it| round.apply(it, known, base, &conditions, clocks))
                 }
-                Step::Write(draft, began) => {
+                Step::Write(draft) => {
                     self.note_silence(&draft, &round.commands);
-                    let encoded = self.encode(name, draft, (!round.is_repeat()).then_some(began));
+                    let encoded = self.encode(name, draft);
                     let is_hinted = round.source() == Source::Hinted;
                     let hinted = hint_text.as_deref().filter(|_| is_hinted);
                     let (written, winner) = match round.is_repeat() {
@@ -199,9 +199,6 @@ impl<R: Register> Shared<R> {
         let Encoded { name, next, .. } = draft;
         if self.properties.keeps_free_values {
             (self.history).record(name, &next.value, Age::default(), self.now());
-        }
-        for extended in &draft.extended {
-            self.waiters.confirm(extended);
         }
         for notice in &next.notices {
             self.overflow.tell(event(name.clone(), notice.clone()));

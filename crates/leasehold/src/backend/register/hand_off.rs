@@ -1,20 +1,16 @@
-//! What shortens a hand-off: a full TTL for a waiter of this process, the written value for one of
-//! another process, and advance notice or a shorter interval for waiters that poll.
+//! What shortens a hand-off: the written value for a waiter that renews, and advance notice or a
+//! shorter interval for waiters that poll.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use leasehold_core::{
-    ClientId, Grant, Instant, Owner,
+    ClientId, Owner,
     entry::NoticeKind,
     register::{Draft, Known},
 };
-use tokio::sync::oneshot;
 
 use super::{interface::Register, store::Shared};
-use crate::{
-    backend::{HandOff, Name},
-    sync::Mutex,
-};
+use crate::backend::Name;
 
 /// Tells a client that one of its waiters is about to get the lock.
 pub(crate) const NEXT_UP: &str = "leasehold1 next";
@@ -27,53 +23,6 @@ const BRIEF_HOLD: Duration = Duration::from_millis(100);
 
 /// An older hint is ignored, because it does not say how much of each lease has passed.
 const HINT_LIFETIME: Duration = Duration::from_secs(1);
-
-/// The waiters of this process.
-#[derive(Debug, Default)]
-pub(super) struct Waiters(Mutex<HashMap<Owner, oneshot::Sender<(Grant, Instant)>>>);
-
-/// A hand-off with a full TTL.
-#[derive(Debug)]
-pub(super) struct Extended {
-    owner: Owner,
-    grant: Grant,
-    valid_from: Instant,
-}
-
-impl Waiters {
-    pub(super) fn add(&self, owner: &Owner) -> HandOff {
-        let (sender, hand_off) = HandOff::channel();
-        let mut waiters = self.0.lock();
-        if waiters.len() == waiters.capacity() {
-            waiters.retain(|_, it| !it.is_closed());
-            let live = waiters.len();
-            waiters.reserve(live);
-        }
-        waiters.insert(owner.clone(), sender);
-        hand_off
-    }
-
-    /// Extends the hand-offs of `draft` to those that still wait here. It was made after `began`.
-    pub(super) fn extend<V>(&self, draft: &mut Draft<V>, began: Instant) -> Vec<Extended> {
-        let waits = |owner: &Owner| self.0.lock().get(owner).is_some_and(|it| !it.is_closed());
-        let owners = draft.notices.iter().map(|it| &it.owner);
-        let owners = Vec::from_iter(owners.filter(|it| waits(it)).cloned());
-        let extend = |owner: Owner| {
-            Some(Extended {
-                grant: draft.extend_hand_off(&owner)?,
-                owner,
-                valid_from: began,
-            })
-        };
-        owners.into_iter().filter_map(extend).collect()
-    }
-
-    /// The store has confirmed the write.
-    pub(super) fn confirm(&self, extended: &Extended) {
-        let sender = self.0.lock().remove(&extended.owner);
-        let _ = sender.map(|it| it.send((extended.grant, extended.valid_from)));
-    }
-}
 
 impl<R: Register> Shared<R> {
     /// Takes the value that came with a recent hand-off, and its text.

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::backend::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
-    Failure, Finding, HandOff, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
-    Replies, Request, ScanStep, Status, common::activity,
+    Failure, Finding, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies,
+    Request, ScanStep, Status, common::activity,
 };
 
 impl<R: Register> Backend for RegisterStore<R> {
@@ -260,10 +260,6 @@ impl<R: Register> Backend for RegisterStore<R> {
     fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
         let last_read = (self.shared.names).known(&request.name, |it| it.last_read.clone())??;
         last_read.blocker(request, since, self.shared.now())
-    }
-
-    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
-        Some(self.shared.waiters.add(owner))
     }
 }
 

@@ -13,7 +13,6 @@ use tokio::{
 };
 
 use super::{
-    hand_off::Waiters,
     interface::Register,
     listener::{Listener, Silence},
     overflow::Overflow,
@@ -65,7 +64,6 @@ pub(super) struct Shared<R: Register> {
     pub(super) machine: String,
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
-    pub(super) waiters: Waiters,
     pub(super) history: History,
     pub(super) latency: Latency,
     pub(super) read_latency: Latency,
@@ -175,7 +173,6 @@ impl<R: Register> RegisterStore<R> {
             random,
             runtime: Handle::current(),
             names: Names::default(),
-            waiters: Waiters::default(),
             history: History::default(),
             latency: Latency::default(),
             read_latency: Latency::default(),

@@ -212,7 +212,7 @@ impl<R: Register> Shared<R> {
                 let draft = self.names.at(&request.name, |it| {
                     it.draft(known, from_ref(command), base, &conditions, clocks)
                 });
-                self.encode(&request.name, draft, Some(conditions.now))
+                self.encode(&request.name, draft)
             };
             let drafts = Vec::from_iter(requests.iter().zip(&commands).zip(known).map(draft));
             let grants = Vec::from_iter(drafts.iter().map_while(Encoded::grant));

@@ -3,7 +3,7 @@
 use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Instant, Renewal, Renewed,
+    Attempt, FencingToken, Instant, Renewal,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
     lifecycle::Event,
@@ -24,7 +24,7 @@ use super::{
     telemetry::Telemetry,
 };
 use crate::{
-    backend::{Failure, HandOff, Sent},
+    backend::{DropGuard, Failure, Sent},
     error::{Error, ErrorKind, Result},
 };
 
@@ -45,9 +45,6 @@ const LONG_QUEUE: u32 = 16;
 
 /// After how long a wait is worth a warning, and then ten times as long.
 const LONG: Duration = Duration::from_secs(10);
-
-/// A hand-off with a full TTL is renewed anyway once this fraction of that has passed.
-const FRESH_FRACTION: u32 = 30;
 
 /// Takes the lock, waiting for `wait` at most while another has it. Without any time to wait it is
 /// a try, which leaves no trace in the queue.
@@ -140,7 +137,8 @@ struct Acquiring<'a> {
     /// The owner of a failed first attempt, if a call without a wait has made a second.
     withdrawn: Option<Caller>,
     next_attempt: AttemptKind,
-    hand_off: Option<HandOff>,
+    /// Where each attempt has its own owner, this keeps the waiter's place across them.
+    place: Option<DropGuard>,
     /// When to warn next that this takes long.
     next_warning: Instant,
 }
@@ -176,7 +174,7 @@ impl<'a> Acquiring<'a> {
             caller: spec.begin(driver, telemetry)?,
             withdrawn: None,
             next_attempt: AttemptKind::First,
-            hand_off: None,
+            place: None,
             next_warning: began.after(LONG),
         })
     }
@@ -206,9 +204,9 @@ impl<'a> Acquiring<'a> {
             Ok(answer) => {
                 let fresh_owners = shared.backend.capabilities().fresh_owners;
                 self.responses.answered(&answer, fresh_owners);
-                if matches!(answer, Attempt::Queued(_)) && self.hand_off.is_none() {
+                if matches!(answer, Attempt::Queued(_)) && self.place.is_none() {
                     self.caller.lock().has_queued = true;
-                    self.hand_off = shared.backend.expect_hand_off(&self.caller.owner);
+                    self.place = shared.backend.keep_place(&self.caller.owner);
                 }
                 if matches!(&answer, Attempt::Queued(it) if it.place >= LONG_QUEUE)
                     && shared.backend.capabilities().hand_off
@@ -284,12 +282,6 @@ impl<'a> Acquiring<'a> {
         let LockSpec {
             name, mode, ttl, ..
         } = self.spec;
-        let began = self.hand_off.take().and_then(|it| it.valid_from(token));
-        if let Some(began) = began.filter(|it| sent - *it <= ttl.get() / FRESH_FRACTION) {
-            let renewed = Some(Renewed::Renewed(*ttl));
-            let dice = shared.random.dice();
-            return self.machine.confirmed(sent, began, token, renewed, dice);
-        }
         let renewal = Renewal::new(name.clone(), self.caller.owner.clone(), *mode, token, *ttl);
         self.caller.report(Event::Send);
         let limit = self.deadlines.confirmation(sent);
@@ -311,10 +303,6 @@ impl<'a> Acquiring<'a> {
     /// Withdraws this owner, and goes on under a new one.
     async fn start_over(&mut self, pause: Instant) -> Result<Next> {
         let clock = &self.driver.shared.clock;
-        // Where each attempt has its own owner, the waiter keeps its place across them.
-        if !self.driver.shared.backend.capabilities().fresh_owners {
-            self.hand_off = None;
-        }
         if self.withdraw().await != Withdrawal::Needless {
             self.telemetry.starts_over();
         }

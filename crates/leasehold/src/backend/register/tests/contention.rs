@@ -31,26 +31,6 @@ async fn assert_has_full_ttl(sql: &Sql, guard: &Guard) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_of_the_releasing_process_has_its_full_ttl_without_a_renewal() {
-    for token_base in [0, 1000] {
-        let sql = Sql::default();
-        let client = Client::builder().token_base(token_base);
-        let client = client.build(sql.store(1)).unwrap();
-        let began = client.clock().now();
-        let first = client.lock("x").acquire().await.unwrap();
-        let validity = first.deadline() - began;
-        let waiter = enqueue(&client).await;
-        sql.take_requests();
-        let written = client.clock().now().after(ROUND_TRIP);
-        first.release().await.unwrap();
-        let second = waiter.await.unwrap();
-        assert_eq!(sql.take_requests(), 2, "a read and a write");
-        assert_eq!(second.deadline(), written.after(validity));
-        assert_has_full_ttl(&sql, &second).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_waiter_that_takes_its_hand_off_late_renews() {
     let sql = Sql::default();
     let lock = sql.client(1).lock("x");
