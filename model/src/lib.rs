@@ -17,6 +17,8 @@
 //! - [`register`] has a store that only replaces values, and clients that do the rest, each by a
 //!   clock of its own. Two holders never both believe, and what a dead one held comes free. A holder
 //!   reclaims its lease from a standby that lagged.
+//! - [`hand_off`] has a waiter that starts its work on a short lease, which it has heard of or found.
+//!   Its guard ends before that lease does.
 //! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
 //!   commits. Fencing tokens rise.
 //! - [`claim`] does the same for its acquire in one round trip, with requests that arrive late.
@@ -34,6 +36,7 @@ pub mod checks;
 pub mod claim;
 pub mod crash;
 pub mod epoch;
+pub mod hand_off;
 pub mod lifecycle;
 pub mod losses;
 pub mod register;

@@ -4,7 +4,7 @@
 
 use anyhow::{Result, bail};
 use leasehold_model::checks::{
-    Effort, claim, crash, epoch, lifecycle, losses, register, sequence, timed, tokens,
+    Effort, claim, crash, epoch, hand_off, lifecycle, losses, register, sequence, timed, tokens,
 };
 
 fn main() -> Result<()> {
@@ -25,6 +25,8 @@ fn main() -> Result<()> {
         losses::found_broken,
         register::hold,
         register::found_broken,
+        hand_off::hold,
+        hand_off::found_broken,
         sequence::hold,
         sequence::found_broken,
         claim::hold,

@@ -2,7 +2,8 @@
 
 use leasehold_model::{
     checks::{
-        Effort, Report, claim, crash, epoch, explore, losses, register, sequence, timed, tokens,
+        Effort, Report, claim, crash, epoch, explore, hand_off, losses, register, sequence, timed,
+        tokens,
     },
     lifecycle::Lifecycles,
 };
@@ -90,6 +91,16 @@ fn fencing_tokens_rise_across_batches_and_lost_commits() {
 #[test]
 fn each_broken_rule_of_the_sequence_is_caught() {
     none_complains(sequence::found_broken(Effort::Quick));
+}
+
+#[test]
+fn a_guard_that_starts_early_ends_before_its_lease() {
+    none_complains(hand_off::hold(Effort::Quick));
+}
+
+#[test]
+fn each_broken_rule_of_the_early_start_is_caught() {
+    none_complains(hand_off::found_broken(Effort::Quick));
 }
 
 #[test]

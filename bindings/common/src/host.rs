@@ -125,7 +125,7 @@ impl Host {
 fn builder(given: &Options) -> Result<ClientBuilder> {
     type Builder = ClientBuilder;
     // Calls run on the background thread already, and each package has its own exit hook.
-    let mut it = Builder::default().caller_runtime();
+    let mut it = Builder::default().dedicated_runtime();
     it = set(it, given.text("prefix")?, Builder::prefix);
     if !given.is_function("password") {
         it = set(it, given.text("password")?, Builder::password);

@@ -34,6 +34,22 @@ test('a mutex excludes, and its tokens rise', async (locks) => {
   assert(!signal.aborted)
 })
 
+test('a waiter starts on a short lease, and extends it', async (locks) => {
+  const lock = locks.lock('job')
+  // A stalled process can miss the first 100 ms.
+  await until(async () => {
+    const first = await lock.acquire()
+    const waiter = lock.run(async (guard) => {
+      const { remaining } = guard
+      await until(() => guard.remaining > 500_000)
+      return remaining
+    })
+    await until(async () => (await locks.inspect('job')).waiting)
+    await first.release()
+    return (await waiter) < 9000
+  })
+})
+
 test('readers, permits and multi-locks', async (locks) => {
   const reader = locks.lock('job', { shared: true })
   assert.equal(await reader.run(() => reader.run(() => locks.lock('job').tryAcquire())), null)

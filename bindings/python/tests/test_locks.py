@@ -34,6 +34,24 @@ class Locks(Case):
             first.release()
             self.assertGreater(second.fencing_token, first.fencing_token)
 
+    def test_a_waiter_starts_on_a_short_lease_and_extends_it(self):
+        lock = self.locks.lock("job", ttl=600)
+
+        def first_validity():
+            with lock as guard:
+                remaining = guard.remaining
+                until(lambda: guard.remaining > 500)
+                return remaining
+
+        def starts_early():
+            with ThreadPoolExecutor() as pool:
+                with lock:
+                    waiter = pool.submit(first_validity)
+                    until(lambda: self.locks.inspect("job").waiting)
+                return 0 < waiter.result() < 9
+
+        until(starts_early)  # a stalled thread can miss the first 100 ms
+
     def test_readers_and_permits(self):
         reader, pool = self.locks.lock("job", shared=True), self.locks.lock("pool", permits=2)
         with reader, reader, pool, pool:

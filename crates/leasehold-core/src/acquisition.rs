@@ -6,6 +6,11 @@
 //! The deadline of a lock that was granted by a push counts from when the attempt was sent that
 //! the store had processed last before the grant; the push names it by number. Counting from the
 //! last attempt *sent*, or from the last *answered*, is unsound: both let two holders believe.
+//! A grant that a poll has found names no attempt, so it counts from the first.
+//!
+//! Such a lease is [short](handed_over). A waiter *starts early* if it takes the lease as it is, and
+//! leaves the extension to its [`Lease`](crate::lease::Lease). Otherwise it *confirms* the grant with
+//! a renewal, which costs the lock a round trip in which nobody works.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -16,6 +21,9 @@ use crate::{
     validity::{self, Drift},
 };
 
+/// The number of no attempt. A push that names it is a mere hint, so its grant is confirmed.
+pub const DOUBTED: u32 = u32::MAX;
+
 /// How many of the first waiters ask again when the lock can come free without a push. More than
 /// one, because a waiter is not told when it becomes the first.
 const WATCHFUL: u32 = 4;
@@ -25,6 +33,9 @@ const RANK_STEP: Duration = Duration::from_millis(3);
 
 /// How many send times are kept for pushes that repeat an old attempt's number.
 const REMEMBERED: usize = 32;
+
+/// After this wait, a round trip is too small a gain to start early for.
+const BRIEF_WAIT: Duration = Duration::from_secs(3);
 
 /// What the driver is to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +80,7 @@ pub enum Stop {
 /// How a caller wants the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs)] // a driver fills in every field
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub struct Terms {
     /// The TTL asked for.
     pub ttl: Ttl,
@@ -83,6 +95,8 @@ pub struct Terms {
     /// Whether the lease is going to be renewed. One that is not must be granted for its whole TTL from the
     /// beginning.
     pub renews: bool,
+    /// Whether the work may start on a lease that is shorter than the TTL.
+    pub starts_early: bool,
     /// Whether each attempt needs an owner of its own.
     pub fresh_owners: bool,
 }
@@ -92,6 +106,7 @@ pub struct Terms {
 pub struct Acquisition {
     terms: Terms,
     seq: u32,
+    /// The first attempt of this owner, and its latest.
     sent: VecDeque<(u32, Instant)>,
     ticket: Option<u64>,
     /// The place of a waiter that must poll, and since when it has had it.
@@ -161,7 +176,7 @@ impl Acquisition {
         let seq = self.seq;
         self.seq += 1;
         if self.sent.len() == REMEMBERED {
-            self.sent.pop_front();
+            self.sent.remove(1);
         }
         self.sent.push_back((seq, now));
         self.terms.waits.then(|| Wait {
@@ -207,7 +222,10 @@ impl Acquisition {
         self.last = Last::Answered;
         let asked = self.sent.back().map_or(now, |&(_, sent)| sent);
         match answer {
-            Attempt::Granted(grant) if grant.is_found => Next::Confirm(grant.token),
+            Attempt::Granted(grant) if grant.is_found => self.take(now, *grant, self.sent_at(0)),
+            Attempt::Granted(grant) if grant.first < grant.ttl && self.ticket.is_some() => {
+                self.take(now, *grant, Some(asked))
+            }
             Attempt::Granted(grant) => self.judge(now, *grant, asked, dice),
             Attempt::Queued(queued) => {
                 self.ticket = Some(queued.ticket);
@@ -254,19 +272,8 @@ impl Acquisition {
     /// A push: the lock was granted to attempt number `seq` under `token`.
     pub fn pushed(&self, now: Instant, token: FencingToken, seq: u32) -> Next {
         let ttl = self.terms.ttl;
-        let is_enough = self.terms.renews && handed_over(ttl) == ttl;
-        let sent = self
-            .sent
-            .iter()
-            .find(|(number, _)| *number == seq)
-            .map(|&(_, sent)| sent);
-        match sent {
-            Some(sent) if is_enough && self.left(now, sent, ttl) > ttl.get() / 2 => {
-                let grant = Grant::new(token, ttl);
-                Next::Hold { grant, sent }
-            }
-            _ => Next::Confirm(token),
-        }
+        let grant = Grant::new(token, ttl).with_first(handed_over(ttl));
+        self.take(now, grant, self.sent_at(seq))
     }
 
     /// The answer to the renewal, sent at `sent`, that was to confirm `token`; none when it failed.
@@ -308,6 +315,22 @@ impl Acquisition {
         self.spent = false;
         self.seq = 0;
         self.sent.clear();
+    }
+
+    fn sent_at(&self, seq: u32) -> Option<Instant> {
+        let attempt = self.sent.iter().find(|(number, _)| *number == seq);
+        attempt.map(|&(_, sent)| sent)
+    }
+
+    /// Holds or confirms a lease that was handed on. It counts from `sent`, if that is known.
+    fn take(&self, now: Instant, grant: Grant, sent: Option<Instant>) -> Next {
+        let is_brief = (self.sent_at(0)).is_some_and(|first| now - first < BRIEF_WAIT);
+        let is_enough = grant.first >= grant.ttl || self.terms.starts_early && is_brief;
+        let is_fresh = |sent: &Instant| self.left(now, *sent, grant.first) > grant.first.get() / 2;
+        match sent.filter(is_fresh) {
+            Some(sent) if self.terms.renews && is_enough => Next::Hold { grant, sent },
+            _ => Next::Confirm(grant.token),
+        }
     }
 
     fn judge(&mut self, now: Instant, grant: Grant, sent: Instant, dice: u64) -> Next {

@@ -9,116 +9,28 @@
 //!
 //! Lost and Released are final. A deadline moves only on a good answer that arrives before the old
 //! deadline, and it is counted from before that renewal was sent.
+//!
+//! A lease is *short* if its holder has [started early](crate::acquisition), with less than its TTL.
+//! Its first renewal then comes soon, and extends it.
 
-use core::{fmt, time::Duration};
+use core::time::Duration;
 
 use crate::{
     Grant, Instant, Renewed, Ttl,
+    acquisition::handed_over,
     backoff::jittered,
     validity::{self, Drift},
 };
 
+mod types;
+
+pub use self::types::{Loss, Outcome, Renew, State};
+
 /// How soon a renewal is overdue, or retried after a failure, however long the TTL is.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Whether and for how long a lease is renewed in the background.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Renew {
-    /// Until it is released or lost.
-    #[default]
-    UntilReleased,
-    /// Until this long after the grant, 100 ms at least. Then the guard is lost and the lock is
-    /// released, whatever its TTL or extension.
-    AtMost(Duration),
-    /// Not at all: the lease lasts one TTL, or what `extend` makes of it.
-    Never,
-    /// As long as the holder reports progress at least this often; a holder that hangs loses the
-    /// lock, at the latest this long and one TTL after its last report.
-    WhileProgress(Duration),
-}
-
-impl Renew {
-    fn cap(self, start: Instant) -> Instant {
-        match self {
-            Self::AtMost(span) => start.after(span),
-            Self::UntilReleased | Self::Never | Self::WhileProgress(_) => Instant::MAX,
-        }
-    }
-
-    const fn progress(self, start: Instant) -> Option<(Duration, Instant)> {
-        match self {
-            Self::WhileProgress(span) => Some((span, start)),
-            Self::UntilReleased | Self::Never | Self::AtMost(_) => None,
-        }
-    }
-}
-
-/// Why a lease ended before it was released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Loss {
-    /// Its deadline passed without a renewal having succeeded, or its cap was reached.
-    Expired,
-    /// The store no longer has it: deleted, evicted, or forgotten in a failover.
-    Missing,
-    /// An operator ended it by force.
-    Revoked,
-    /// The session it hung on is over.
-    SessionEnded,
-    /// Another holds the lock.
-    Taken,
-}
-
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Expired => "its deadline passed without a successful renewal",
-            Self::Missing => "the store no longer has it",
-            Self::Revoked => "it was released by force",
-            Self::SessionEnded => "the session with the store ended",
-            Self::Taken => "another holds the lock",
-        })
-    }
-}
-
-impl core::error::Error for Loss {}
-
-/// Where a lease stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum State {
-    /// The holder may claim the lock.
-    Held,
-    /// The holder may claim the lock, but the last renewal failed and the deadline still runs.
-    Suspect {
-        /// When the first renewal that failed was sent.
-        since: Instant,
-    },
-    /// The holder may no longer claim the lock.
-    Lost(Loss),
-    /// The holder gave the lock up.
-    Released,
-}
-
-impl State {
-    /// Whether the holder may claim the lock.
-    #[must_use]
-    pub const fn is_held(self) -> bool {
-        matches!(self, Self::Held | Self::Suspect { .. })
-    }
-}
-
-/// What a renewal came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums)] // the two ways a call can end
-pub enum Outcome {
-    /// The store answered.
-    Answered(Renewed),
-    /// No answer, or a refusal that says nothing about the lease: maybe lost, so the deadline
-    /// stays.
-    Failed,
-}
+/// When a short lease is extended. A brief hold is over by then, which saves the store a write.
+const EXTENSION_DELAY: Duration = Duration::from_millis(100);
 
 /// One lease, by the holder's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -149,6 +61,8 @@ pub struct Lease {
     progress: Option<(Duration, Instant)>,
     /// No renewal is planned because no progress was reported.
     stalled: bool,
+    /// It has less than its TTL, until its first renewal succeeds.
+    is_short: bool,
 }
 
 impl Lease {
@@ -183,9 +97,14 @@ impl Lease {
             confirmed: sent,
             progress: renew.progress(now),
             stalled: false,
+            is_short: false,
         };
         lease.prolong(sent, first);
-        lease.plan(sent.after(jittered(ttl.min(first).get() / 3, dice)));
+        lease.is_short = first < ttl && lease.renews && !lease.covers_cap;
+        lease.plan(match lease.is_short {
+            true => now.after(EXTENSION_DELAY),
+            false => sent.after(jittered(ttl.min(first).get() / 3, dice)),
+        });
         lease
     }
 
@@ -207,6 +126,7 @@ impl Lease {
             confirmed: Instant::ORIGIN,
             progress: None,
             stalled: false,
+            is_short: false,
         }
     }
 
@@ -293,7 +213,36 @@ impl Lease {
     #[must_use]
     pub fn renewal_ttl(&self, now: Instant) -> Option<Ttl> {
         let promised = self.needs_check.then(|| self.promised(now));
-        self.wanted_ttl(now).max(promised)
+        // Every holder gets one TTL from its grant, whether or not it reports progress.
+        let owed = Ttl::clamped(self.granted.after(self.ttl.get()).min(self.cap) - now);
+        let owed = self.is_short.then_some(owed);
+        self.wanted_ttl(now).max(promised).max(owed)
+    }
+
+    /// The span by which to pace the retries of a renewal for `ttl`.
+    #[must_use]
+    pub fn pace(&self, ttl: Ttl) -> Duration {
+        if self.is_short { handed_over(ttl) } else { ttl }.get()
+    }
+
+    /// After when the holder is to be told that less than `span` is left. A short lease is no reason
+    /// for that until its extension is overdue.
+    #[must_use]
+    pub fn warn_at(&self, span: Duration) -> Instant {
+        let as_it_is = self.deadline.before(span);
+        if !self.is_short {
+            return as_it_is;
+        }
+        let extended = validity::deadline(self.granted, self.ttl, self.drift).min(self.cap);
+        let overdue = self.granted.after(MAX_RETRY_DELAY);
+        as_it_is.max(extended.before(span).min(overdue))
+    }
+
+    /// The holder relies on having `span` left. If a short lease has less, it is extended at once.
+    pub(crate) fn relies_on(&mut self, now: Instant, span: Duration) {
+        if self.is_short && self.state == State::Held && self.deadline - now < span {
+            self.verify(now);
+        }
     }
 
     /// What the store must still have at `now` for the deadline to be safe.
@@ -339,6 +288,7 @@ impl Lease {
             Outcome::Answered(Renewed::Renewed(ttl)) => {
                 self.prolong(sent, ttl);
                 self.state = State::Held;
+                self.is_short = false;
                 // While the check is only due, this is the answer to an earlier renewal.
                 self.needs_check &= sent < self.doubted || self.due.is_some();
                 // A store can grant less than before, as when a session's timeout has shrunk.
@@ -353,7 +303,8 @@ impl Lease {
             Outcome::Answered(Renewed::Missing) => self.lose(Loss::Missing),
             Outcome::Failed => {
                 self.suspect(sent);
-                let pause = (self.ttl.get() / 20).clamp(Duration::from_millis(20), MAX_RETRY_DELAY);
+                let pause = self.pace(self.ttl) / 20;
+                let pause = pause.clamp(Duration::from_millis(20), MAX_RETRY_DELAY);
                 self.plan(now.after(jittered(pause, dice)));
             }
         }
@@ -406,6 +357,7 @@ impl Lease {
         self.progress = renew.progress(now);
         self.renews = renew != Renew::Never;
         self.stalled = false;
+        self.is_short &= self.renews;
         self.covers_cap = self.deadline >= self.cap;
         self.deadline = self.deadline.min(self.cap);
         // Repeated changes must not put a planned renewal off.

@@ -12,6 +12,7 @@ use core::mem;
 
 use crate::{
     FencingToken, Grant, Instant, Mode, Reclaim, Renewed, Ttl,
+    acquisition::DOUBTED,
     lease::{Lease, Loss, Outcome, State},
 };
 
@@ -31,6 +32,9 @@ pub struct Lifecycle {
     token: FencingToken,
     lease: Lease,
     inbox: Inbox,
+    /// The store has reconnected during the wait. A grant that is pushed now may come from a server
+    /// that has been replaced, and be unknown to its successor.
+    doubts_grants: bool,
     /// The client is shutting down: whatever is held from now on is given up.
     is_closing: bool,
 }
@@ -45,6 +49,7 @@ impl Lifecycle {
             token: FencingToken::MAX,
             lease: Lease::ungranted(terms.ttl, terms.min_hold),
             inbox: Inbox::default(),
+            doubts_grants: false,
             is_closing: false,
         }
     }
@@ -108,6 +113,7 @@ impl Lifecycle {
             }
             Event::Check => self.check()?,
             Event::Progress => self.lease.progressed(now),
+            Event::Rely(span) => self.lease.relies_on(now, span),
             Event::SetRenew(renew) => self.check().map(|()| self.lease.set_renew(now, renew))?,
             Event::Complete(hold) => {
                 if matches!(self.phase, Phase::Held | Phase::Lost) {
@@ -186,6 +192,7 @@ impl Lifecycle {
         self.lease = Lease::granted(sent, now, grant, drift, renew, dice);
         self.lease.asks(longest);
         self.token = grant.token;
+        self.doubts_grants = false;
         let Inbox { grant, recheck } = mem::take(&mut self.inbox);
         if recheck || grant.is_some_and(|(token, _)| token > self.token) {
             // A notification overtook the grant, which may be over already.
@@ -319,9 +326,13 @@ impl Lifecycle {
     fn notified(&mut self, now: Instant, notification: Notification) {
         match (self.phase, notification) {
             (Phase::Acquiring(_), Notification::Granted { token, seq }) => {
+                let seq = if self.doubts_grants { DOUBTED } else { seq };
                 self.inbox.grant = self.inbox.grant.max(Some((token, seq)));
             }
-            (Phase::Acquiring(_), _) => self.inbox.recheck = true,
+            (Phase::Acquiring(_), _) => {
+                self.inbox.recheck = true;
+                self.doubts_grants |= notification == Notification::Reconnected;
+            }
             (_, Notification::Granted { token, .. }) if token > self.token => {
                 self.lease.lose(Loss::Taken);
             }

@@ -47,6 +47,8 @@ pub struct ClientBuilder {
 enum RuntimeChoice {
     Default,
     Caller,
+    /// The caller's, which runs nothing that blocks.
+    Dedicated,
     OwnThread,
 }
 
@@ -232,9 +234,16 @@ impl ClientBuilder {
     ///
     /// That saves two thread switches for each request. In return, a task that keeps one worker
     /// thread busy can delay renewals until locks are lost, the client ends with the runtime, and
-    /// the process does not wait for releases when it exits.
+    /// the process does not wait for releases when it exits. A hand-off takes one more round trip.
     pub const fn caller_runtime(mut self) -> Self {
         self.runtime = RuntimeChoice::Caller;
+        self
+    }
+
+    /// For language bindings: as [`caller_runtime`](Self::caller_runtime), on one that no work blocks.
+    #[doc(hidden)]
+    pub const fn dedicated_runtime(mut self) -> Self {
+        self.runtime = RuntimeChoice::Dedicated;
         self
     }
 
@@ -357,7 +366,7 @@ impl ClientBuilder {
             random: self.random.clone(),
             placement: match self.runtime {
                 RuntimeChoice::Default => Placement::Background,
-                RuntimeChoice::Caller | RuntimeChoice::OwnThread => Placement::Caller,
+                _ => Placement::Caller,
             },
             configs: connect::Configs::default(),
         }
@@ -449,8 +458,11 @@ impl ClientBuilder {
             bounds_waits: self.bounds_waits,
             delays_exit: match self.runtime {
                 RuntimeChoice::Default => runtime::is_background(&runtime),
-                RuntimeChoice::Caller => false,
-                RuntimeChoice::OwnThread => true,
+                choice => choice == RuntimeChoice::OwnThread,
+            },
+            starts_early: match self.runtime {
+                RuntimeChoice::Default => runtime::is_unblocked(&runtime, &attachment.clock),
+                choice => choice != RuntimeChoice::Caller,
             },
         };
         let _context = runtime.enter();

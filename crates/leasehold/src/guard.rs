@@ -139,7 +139,8 @@ impl Guard {
         self.caller.deadline()
     }
 
-    /// How much validity is left; zero once the lock is lost.
+    /// How much validity is left; zero once the lock is lost. After a brief wait, that can be as
+    /// little as six seconds, until the lease is extended to its TTL 100 ms later.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         if self.is_held() {

@@ -146,6 +146,7 @@ impl LockRequest {
             renew: renew.unwrap_or_default(),
             min_hold: self.min_hold.filter(|span| !span.is_zero()),
             crash_hold: None,
+            needs_full_ttl: self.leader_value.is_some(),
             label: match (self.label.as_deref(), defaults) {
                 (None, Some(defaults)) => defaults.label.clone(),
                 (label, _) => Label::new(label.unwrap_or_default())?,

@@ -12,6 +12,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 pub mod claim;
 pub mod crash;
 pub mod epoch;
+pub mod hand_off;
 pub mod lifecycle;
 pub mod losses;
 pub mod register;

@@ -121,6 +121,7 @@ impl Register {
                 give_up: Instant::MAX,
                 backoff_deadline: Instant::ORIGIN,
                 renews: true,
+                starts_early: false,
                 fresh_owners: false,
             })));
         }

@@ -3,7 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use leasehold_testkit::{
@@ -18,6 +22,36 @@ use super::seeds;
 #[test]
 fn schedules_pass() {
     Memory.passes(seeds(Memory));
+}
+
+/// An outage that outlasts a short lease begins while the first locks are handed on. The work
+/// outlasts that lease too, so a guard that relied on more would overlap with the next.
+#[test]
+fn schedules_pass_when_an_outage_begins_at_a_hand_off() {
+    let short_lease = Duration::from_secs(9);
+    let plan = |seed| {
+        let mut plan = Plan::new(seed);
+        (plan.ttls, plan.overrun) = (vec![30_000], false);
+        plan.work = short_lease + Duration::from_secs(2);
+        plan.faults_end = 2 * short_lease;
+        let begins = Duration::from_millis(20 + seed % 150);
+        plan.faults.outages = vec![(1 + seed as usize % plan.clients, begins, plan.faults_end)];
+        plan
+    };
+    let expired = AtomicUsize::new(0);
+    let failed = sim::find(
+        0..seeds(Memory).end.max(200),
+        |seed| Memory.play(plan(seed)),
+        |outcome| {
+            let began = outcome.records[0].at;
+            let short = began + 8_000_000_000..began + 10_000_000_000;
+            let is_short = |record: &&Record| matches!(record.what, What::Lost { deadline } if short.contains(&deadline));
+            expired.fetch_add(outcome.records.iter().filter(is_short).count(), Relaxed);
+            !outcome.violations.is_empty()
+        },
+    );
+    assert_eq!(failed.map(|it| it.report()), None);
+    assert!(expired.into_inner() > 0, "no short lease has expired");
 }
 
 /// Schedules that failed once.

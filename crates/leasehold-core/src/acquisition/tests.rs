@@ -17,6 +17,7 @@ fn acquisition(waits: bool, ttl: u64, give_up: u64) -> Acquisition {
         give_up: at(give_up),
         backoff_deadline: at(give_up / 4),
         renews: true,
+        starts_early: true,
         fresh_owners: false,
     })
 }
@@ -107,16 +108,71 @@ fn a_push_counts_from_the_attempt_it_names() {
     );
 }
 
-#[test]
-fn a_hand_off_that_is_shorter_than_the_ttl_is_confirmed() {
+/// A waiter for a TTL of ten minutes that has asked at 0 and at 1 s, and the lease that it is handed.
+fn queued_waiter() -> (Acquisition, Grant) {
     let mut waiter = acquisition(true, 600_000, 900_000);
     waiter.call(at(0));
-    let ttl = waiter.terms.ttl;
-    assert_eq!(handed_over(ttl).as_millis(), 9_000);
-    let short = Grant::new(fencing(9), ttl).with_first(handed_over(ttl));
-    let confirm = Next::Confirm(fencing(9));
-    assert_eq!(waiter.pushed(at(1), fencing(9), 0), confirm);
-    assert_eq!(waiter.answered(at(1), &Attempt::Granted(short), 0), confirm);
+    waiter.answered(at(1), &queued(0, 60_000), 0);
+    waiter.call(at(1_000));
+    let short = Ttl::from_millis(9_000).expect("in range");
+    let grant = Grant::new(fencing(9), waiter.terms.ttl).with_first(short);
+    (waiter, grant)
+}
+
+#[test]
+fn after_a_brief_wait_the_work_starts_on_the_short_lease() {
+    let (mut waiter, grant) = queued_waiter();
+    let hold = |millis| Next::Hold {
+        grant,
+        sent: at(millis),
+    };
+    assert_eq!(waiter.pushed(at(2_999), fencing(9), 0), hold(0));
+    assert_eq!(waiter.pushed(at(2_999), fencing(9), 1), hold(1_000));
+    let answer = Attempt::Granted(grant);
+    assert_eq!(waiter.answered(at(2_999), &answer, 0), hold(1_000));
+}
+
+#[test]
+fn a_found_grant_counts_from_the_first_attempt_however_many_polls_followed() {
+    let (mut waiter, grant) = queued_waiter();
+    for poll in 0..100 {
+        waiter.call(at(1_001 + poll));
+    }
+    let found = Attempt::Granted(Grant::found(grant.token, grant.ttl));
+    let Next::Hold { grant: held, sent } = waiter.answered(at(2_000), &found, 0) else {
+        panic!("it does not start")
+    };
+    assert_eq!((held.first, sent), (grant.first, at(0)));
+}
+
+#[test]
+fn any_other_short_lease_is_confirmed() {
+    let late = |_: &mut Acquisition| at(3_000);
+    let forbidden = |waiter: &mut Acquisition| {
+        waiter.terms.starts_early = false;
+        at(1_001)
+    };
+    let unrenewed = |waiter: &mut Acquisition| {
+        waiter.terms.renews = false;
+        at(1_001)
+    };
+    for prepare in [late, forbidden, unrenewed] {
+        let (mut waiter, grant) = queued_waiter();
+        let now = prepare(&mut waiter);
+        let confirm = Next::Confirm(grant.token);
+        assert_eq!(waiter.pushed(now, grant.token, 1), confirm);
+        for grant in [grant, Grant::found(grant.token, grant.ttl)] {
+            assert_eq!(waiter.answered(now, &Attempt::Granted(grant), 0), confirm);
+        }
+    }
+}
+
+#[test]
+fn a_call_that_has_not_queued_gets_its_full_ttl() {
+    let mut caller = acquisition(true, 600_000, 900_000);
+    caller.call(at(0));
+    let short = Attempt::Granted(queued_waiter().1);
+    assert_eq!(caller.answered(at(1), &short, 0), Next::Confirm(fencing(9)));
 }
 
 #[test]

@@ -283,3 +283,39 @@ fn repeated_changes_of_policy_do_not_put_a_renewal_off() {
     }
     assert_eq!(lease.begin_renewal(at(1_100)), Some(ttl(3_000)));
 }
+
+/// A lease of an hour whose holder has started early, a second after the attempt that earned it.
+fn short(renew: Renew) -> Lease {
+    granted(at(1_000), grant(3_600_000).with_first(ttl(9_000)), renew)
+}
+
+#[test]
+fn a_short_lease_is_extended_soon_and_then_renewed_as_any_other() {
+    let mut lease = short(Renew::UntilReleased);
+    assert_eq!(lease.wake_at(), Some(at(1_100)));
+    assert_eq!(lease.begin_renewal(at(1_100)), Some(ttl(3_600_000)));
+    lease.renewed(at(1_100), at(1_100), Outcome::Failed, 0);
+    assert!(lease.wake_at() <= Some(at(1_600)), "paced by its 9 s");
+    assert_eq!(lease.deadline(), at(8_908));
+    lease.begin_renewal(at(1_600));
+    let good = Outcome::Answered(Renewed::Renewed(ttl(3_600_000)));
+    lease.renewed(at(1_600), at(1_600), good, 0);
+    assert!(lease.wake_at() > Some(at(1_000_000)));
+}
+
+#[test]
+fn a_short_lease_is_extended_as_far_as_its_policy_allows() {
+    let millis = Duration::from_millis;
+    for (renew, asked) in [
+        (Renew::WhileProgress(millis(1)), Some(ttl(3_599_900))),
+        (Renew::AtMost(millis(20_000)), Some(ttl(19_900))),
+    ] {
+        assert_eq!(short(renew).begin_renewal(at(1_100)), asked, "{renew:?}");
+    }
+    let brief = short(Renew::AtMost(millis(1_000)));
+    assert_eq!(brief.wake_at(), Some(brief.deadline()), "it has enough");
+    let mut stopped = short(Renew::UntilReleased);
+    stopped.set_renew(at(1_050), Renew::Never);
+    stopped.renew_once(at(1_060));
+    assert!(stopped.begin_renewal(at(1_060)) < Some(ttl(9_000)));
+}

@@ -163,6 +163,8 @@ pub enum Event {
     Check,
     /// The holder reports progress.
     Progress,
+    /// The holder relies on having this much validity left.
+    Rely(Duration),
     /// The holder replaces its renewal policy.
     SetRenew(Renew),
     /// The holder's work is complete, and has earned this minimum hold.

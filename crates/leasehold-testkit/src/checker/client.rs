@@ -148,6 +148,8 @@ impl<'a> Replayed<'a> {
                 give_up: Instant::MAX,
                 backoff_deadline: Instant::ORIGIN,
                 renews,
+                // The history does not say whether it may, and this allows for both.
+                starts_early: true,
                 fresh_owners: false,
             };
             Asking {
@@ -269,6 +271,12 @@ impl<'a> Replayed<'a> {
 
     fn renews(&mut self, now: Instant, token: FencingToken) -> Step {
         (self.renewal, self.is_renewing) = (Some((token, now)), true);
+        // A client may confirm a grant that another would hold at once.
+        if let Some(asking) = self.asking.as_mut().filter(|_| !self.is_delivered)
+            && matches!(asking.next, Some(Next::Hold { grant, .. }) if grant.token == token)
+        {
+            asking.next = Some(Next::Confirm(token));
+        }
         let is_known = self.lease.as_ref().is_some_and(|it| it.0 == token)
             || self.asking.as_ref().and_then(|it| it.next) == Some(Next::Confirm(token))
             || self.pushed.contains(&Next::Confirm(token));
@@ -291,9 +299,16 @@ impl<'a> Replayed<'a> {
             let state = lease.renewed(now, sent, outcome, 0);
             // A client that handles a push late has no lease yet, and this renewal confirms the push.
             let is_late = state == State::Lost(Loss::Expired) && !self.is_delivered;
-            let confirms = is_late && !self.pushed.is_empty();
-            if let Some(asking) = self.asking.as_ref().filter(|_| confirms) {
-                let next = (asking.machine.clone()).confirmed(now, sent, token, answer, 0);
+            let confirms_push = is_late && !self.pushed.is_empty();
+            let Some(asking) = &mut self.asking else {
+                return;
+            };
+            let next = (asking.machine.clone()).confirmed(now, sent, token, answer, 0);
+            let confirms_answer = !self.is_delivered && asking.next == Some(Next::Confirm(token));
+            if confirms_answer {
+                asking.next = Some(next);
+            }
+            if confirms_push || confirms_answer {
                 self.take(now, next);
             }
         } else if let Some(asking) = &mut self.asking {

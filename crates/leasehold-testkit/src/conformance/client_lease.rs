@@ -6,7 +6,7 @@ use leasehold::{ErrorKind, Guard, Loss, Renew};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    SHORT, SOON, Store,
+    LONG, SHORT, SOON, Store,
     client::{client, nothing_left, take},
 };
 use crate::UnlessBusy;
@@ -167,4 +167,43 @@ pub async fn b07_validity_is_less_than_what_the_store_keeps(store: &Store) {
     let kept = status.holders[0].remaining.unwrap() + asked.elapsed();
     assert!(left < ttl && left <= kept, "{left:?} of {kept:?}");
     assert!(left > ttl / 2, "{left:?}");
+}
+
+/// A waiter may start on a short lease. The store then has at least that much, and gets the full TTL
+/// from the first renewal, or from a hand-over or a downgrade that comes before it.
+pub async fn a_lease_from_a_hand_off_reaches_its_full_ttl(store: &Store) {
+    let (one, two) = (client(store).await, client(store).await);
+    let ttl = LONG.min(two.capabilities().max_ttl.get());
+    let handed = async |name: &str| {
+        let first = take(&one, name).await;
+        let lock = two.lock(name).with_ttl(ttl);
+        let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
+        super::client::waiters(&one, name, 1).await;
+        first.release().await.unwrap();
+        waiter.await.unwrap()
+    };
+    let assert_stored = async |name: &str, left: Duration| {
+        let asked = Instant::now();
+        let status = two.inspect(name).await.unwrap();
+        let stored = status.holders[0].remaining.unwrap() + asked.elapsed();
+        assert!(left <= stored, "{name}: {left:?} of {stored:?}");
+    };
+    let guard = handed("held").await;
+    assert_stored("held", guard.remaining()).await;
+    let ttl = ttl.min(guard.ttl().get());
+    while guard.remaining() < ttl / 2 {
+        guard.check().unwrap();
+        sleep(Duration::from_millis(10)).await;
+    }
+    assert_stored("held", guard.remaining()).await;
+    if two.capabilities().detach {
+        let lease = handed("passed on").await.into_lease().await.unwrap();
+        assert_eq!(lease.ttl(), guard.ttl());
+        assert_stored("passed on", ttl / 2).await;
+    }
+    if two.capabilities().downgrade {
+        let reader = handed("downgraded").await.downgrade().await.unwrap();
+        assert!(reader.remaining() > ttl / 2);
+        assert_stored("downgraded", reader.remaining()).await;
+    }
 }

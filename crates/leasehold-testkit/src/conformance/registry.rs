@@ -152,6 +152,7 @@ register! {
         b02_a_force_released_holder_stays_out
         b02_who_is_asked_to_release_keeps_the_others_out_until_it_has
         b07_validity_is_less_than_what_the_store_keeps
+        a_lease_from_a_hand_off_reaches_its_full_ttl
     }
     client_ending {
         b25_a_cancelled_acquire_leaves_nothing

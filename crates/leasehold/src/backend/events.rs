@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use leasehold_core::{FencingToken, Name, Owner};
+use leasehold_core::{FencingToken, Name, Owner, acquisition::DOUBTED};
 use tokio::sync::mpsc;
 
 /// Where a store's events for one client arrive. A store makes it from a channel's receiver.
@@ -30,7 +30,7 @@ pub enum Event {
         /// Its fencing token.
         token: FencingToken,
         /// The number of its last attempt that the store had processed: the lease counts from when
-        /// that one was sent.
+        /// that one was sent. If no attempt had this number, the waiter confirms the grant first.
         seq: u32,
     },
     /// A waiter should ask again at once.
@@ -53,6 +53,16 @@ pub enum Event {
     /// The store has emptied a database, perhaps another one. Held leases are to be checked.
     #[doc(hidden)]
     Flushed,
+}
+
+impl Event {
+    /// The same as a mere hint, if it is a grant: its waiter renews the lease before it holds it.
+    pub(crate) fn doubted(mut self) -> Self {
+        if let Self::Granted { seq, .. } = &mut self {
+            *seq = DOUBTED;
+        }
+        self
+    }
 }
 
 impl Events {

@@ -37,6 +37,7 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
         renew: Renew::default(),
         min_hold: None,
         crash_hold: None,
+        needs_full_ttl: true,
         label: Label::default(),
     };
     let marker = match acquire(driver, &spec, Duration::ZERO).await {

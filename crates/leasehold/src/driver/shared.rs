@@ -41,6 +41,7 @@ use crate::{
 
 /// How a client is set up.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(crate) struct Settings {
     pub(crate) drift: Drift,
     /// Where the store is, for errors; none where its own words say that.
@@ -57,6 +58,8 @@ pub(crate) struct Settings {
     pub(crate) bounds_waits: bool,
     /// An exiting process waits for the queued releases, because their thread outlives `main`.
     pub(crate) delays_exit: bool,
+    /// Work may start on a short lease, because it cannot block the task that extends that.
+    pub(crate) starts_early: bool,
 }
 
 /// What the tasks need too.

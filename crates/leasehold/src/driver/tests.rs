@@ -20,6 +20,7 @@ mod queued;
 mod releasing;
 mod requests;
 mod shaky;
+mod short_lease;
 mod slow;
 mod telemetry;
 mod tries;
@@ -43,6 +44,7 @@ async fn a_release_hands_the_lock_to_the_waiter() {
     guard.release().await.expect("held");
     let next = waiter.await.expect("no panic").expect("its turn");
     assert!(next.fencing_token() > token);
+    tokio::time::sleep(Duration::from_millis(110)).await;
     assert!(next.remaining() > Duration::from_secs(29), "its full TTL");
 }
 

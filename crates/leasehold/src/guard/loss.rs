@@ -2,7 +2,7 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use leasehold_core::lease::Loss;
+use leasehold_core::{lease::Loss, lifecycle::Event};
 use tokio_util::sync::CancellationToken;
 
 use super::Guard;
@@ -99,7 +99,8 @@ impl Guard {
     }
 
     /// Waits until less than `span` of validity is left, because renewals fail or none are made; at
-    /// once when the lock is lost.
+    /// once when the lock is lost. If a hand-off has left less than `span`, this has the lease
+    /// extended at once, and gives the store two seconds for that.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -126,15 +127,14 @@ impl Guard {
         const LONGEST_NAP: Duration = Duration::from_secs(1);
         let _waiter = request_last_poll(self);
         let clock = &self.caller.driver.shared.clock;
-        loop {
-            let left = self.remaining();
-            if left < span || left.is_zero() {
+        self.caller.report(Event::Rely(span));
+        while self.is_held() {
+            let at = self.caller.lock().lifecycle.lease().warn_at(span);
+            let now = clock.now();
+            if now > at {
                 return;
             }
-            let at = self.caller.deadline().before(span);
-            let at = at
-                .after(Duration::from_nanos(1))
-                .min(clock.now().after(LONGEST_NAP));
+            let at = (at.after(Duration::from_nanos(1))).min(now.after(LONGEST_NAP));
             // The deadline may move before then: look again rather than trust the first answer.
             let told = self.caller.ended();
             tokio::select! { biased;

@@ -62,6 +62,7 @@ pub(super) async fn take(
 ) -> Result<Caller> {
     let client = &terms.client;
     spec.min_hold = None;
+    spec.needs_full_ttl = true;
     match client.inspect(terms.name()).await?.holders.pop() {
         Some(kept) if kept.kind == HolderKind::Kept => {
             spec.min_hold = rest_of_hold(&kept);

@@ -257,5 +257,7 @@ async fn a_short_wait_completes_a_hand_off_that_began_in_time() {
             .await
             .unwrap()
     });
-    assert!(guard.unwrap().remaining() > TTL - secs(1));
+    let guard = guard.unwrap();
+    sleep(millis(200)).await;
+    assert!(guard.remaining() > TTL - secs(1));
 }

@@ -1,6 +1,7 @@
 //! How many sequential round trips lie between a call of release and the next holder's guard.
 //!
 //! A heartbeat or a stalled server can add one, so three of up to six hand-offs must meet the bound.
+//! The deep tests count a hand-off that is confirmed, because their clients do not start early.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,12 +9,12 @@ use leasehold::{Guard, Lock};
 use leasehold_testkit::{
     deployments::Kind,
     on_deployments,
-    servers::{EtcdCluster, ZooKeeperEnsemble},
+    servers::{EtcdCluster, PostgresServer, RedisServer, ZooKeeperEnsemble},
 };
 use tokio::time::sleep;
 
 use super::lockstep::Lockstep;
-use crate::common::{connect_here, cycle};
+use crate::common::{connect_here, cycle, patient};
 
 /// Each hand-off comes this much later than the last, and meets the heartbeats in another phase.
 const PHASE: Duration = Duration::from_millis(200);
@@ -37,6 +38,42 @@ on_deployments! {
         let servers = kind.start();
         check(servers.addresses(), &|at| servers.url_at(at) + options, most);
     };
+}
+
+#[test]
+fn a_redis_waiter_starts_after_one_round_trip() {
+    let server = RedisServer::start();
+    check_early_start(server.address(), &|at| format!("redis://{at}"), 1);
+}
+
+/// All of them are the holder's, which must learn of its successor and of the current token.
+#[test]
+fn a_postgres_waiter_starts_as_soon_as_the_release_is_written() {
+    let server = PostgresServer::start();
+    check_early_start(server.address(), &|at| server.url_at(at), 3);
+}
+
+/// Two clients pass a lock back and forth, until three waiters have started within the bound.
+#[tokio::main(flavor = "current_thread")]
+async fn check_early_start(server: SocketAddr, url_at: &dyn Fn(SocketAddr) -> String, most: u32) {
+    let lockstep = Arc::new(Lockstep::default());
+    let url = url_at(lockstep.proxy(server).await);
+    let connect = async || patient().dedicated_runtime().connect(&url).await.unwrap();
+    let locks = [connect().await, connect().await].map(|it| it.lock("x").with_ttl(TTL));
+    let mut guard = locks[0].acquire().await.unwrap();
+    let mut hand_offs = Vec::new();
+    let is_quick = |(count, is_short): &&(u32, bool)| *count <= most && *is_short;
+    while hand_offs.iter().filter(is_quick).count() < 3 {
+        assert!(
+            hand_offs.len() < 12,
+            "round trips, and whether the lease was short: {hand_offs:?}"
+        );
+        let waiter = &locks[(hand_offs.len() + 1) % 2];
+        let count;
+        (guard, count) = hand_off(&lockstep, guard, waiter, PHASE * 2).await;
+        hand_offs.push((count, guard.remaining() < Duration::from_secs(9)));
+    }
+    eprintln!("round trips, and whether the lease was short: {hand_offs:?}");
 }
 
 #[test]

@@ -51,10 +51,10 @@ fn everybody_gets_its_turn_and_a_hand_off_costs_two_calls() {
     assert_calls_per_grant(9, 2);
 }
 
-/// The third call renews the hand-off's nine seconds to the full TTL.
+/// A brief hold ends before the hand-off's nine seconds are extended to the full TTL.
 #[test]
-fn a_hand_off_with_a_longer_ttl_costs_three_calls() {
-    assert_calls_per_grant(30, 3);
+fn a_hand_off_with_a_longer_ttl_costs_two_calls_too() {
+    assert_calls_per_grant(30, 2);
 }
 
 fn assert_calls_per_grant(ttl_seconds: u64, expected: u64) {

@@ -47,6 +47,17 @@ async fn attempt(store: &impl Backend, name: &str) -> Outcome {
     Ok(())
 }
 
+/// Hands a lock on, and tells whether the waiter has started on the short lease.
+async fn starts_early(holder: &Client, waiter: &Client) -> bool {
+    let guard = holder.lock("handed").acquire().await.unwrap();
+    let waiting = enqueue(holder, waiter.lock("handed")).await;
+    guard.release().await.unwrap();
+    let next = waiting.await.unwrap();
+    let is_short = next.remaining().as_secs() < 9;
+    next.release().await.unwrap();
+    is_short
+}
+
 async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
     let guard = client.lock(name).try_acquire().await.unwrap();
     let token = guard.fencing_token();

@@ -414,3 +414,21 @@ async fn the_ca_file_of_a_pool_is_the_only_trust_root() {
     let said = String::from_utf8_lossy(&child.stdout);
     assert!(said.contains(" 1 passed"), "{said}");
 }
+
+/// A waiter can read a grant that no replica has acknowledged.
+#[tokio::test]
+async fn a_waiter_confirms_its_grant_on_a_semi_synchronous_server() {
+    let server =
+        MariadbServer::start_with(&["--log-bin", "--rpl-semi-sync-master-wait-no-slave=0"]);
+    let db = Database::on(&server, "semi_sync").await;
+    let (holder, waiter) = (db.client().await, db.client().await);
+    until("an early start", async || {
+        starts_early(&holder, &waiter).await
+    })
+    .await;
+    server.sql("SET GLOBAL rpl_semi_sync_master_enabled = 1");
+    let (holder, waiter) = (db.client().await, db.client().await);
+    for _ in 0..5 {
+        assert!(!starts_early(&holder, &waiter).await);
+    }
+}

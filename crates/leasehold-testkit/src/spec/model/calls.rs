@@ -3,7 +3,7 @@
 use leasehold::Mode;
 
 use super::{
-    super::sequence::{Call, Kind, Ms, Reply, Step},
+    super::sequence::{Call, Kind, Ms, Policy, Reply, Step},
     Begun, Checked, Model, SLOW,
     lock::{Guard, are_compatible, at_least},
 };
@@ -332,7 +332,13 @@ impl Model {
             };
             lock.downgraded = lock.downgraded.or(lock.may_be_reader.then_some(now));
         } else {
-            guard.lasts(began, ttl);
+            // If a short lease is never extended, its loss lacks a cause.
+            let may_start_early = step.call == Call::Acquire
+                && step.wait > 0
+                && step.hold == 0
+                && step.renew != Policy::Never
+                && step.kind != Kind::Leader;
+            guard.lasts(began, if may_start_early { ttl.min(9_000) } else { ttl });
             // A request to release goes to the guard of its time, and is not stored.
             lock.notified = lock.notified.filter(|_| lock.is_forced);
         }

@@ -45,7 +45,8 @@ pub enum Rule {
     TokenOrder,
     /// The store keeps a lease for as long as any guard or reply has promised.
     Backed,
-    /// A guard has its full TTL, also after a wait, and no call shortens it.
+    /// A guard has its full TTL, unless it may start on the short lease of a hand-off. No call
+    /// shortens it.
     FullTtl,
     /// Every loss has a cause in the history, and its reason is true.
     LossHasCause,

@@ -244,14 +244,19 @@ async fn read(
     );
     let mut present = BTreeSet::new();
     let mut has_heard = false;
-    for row in link.poll(&select).await?.rows {
+    let reply = link.poll(&select).await?;
+    for row in reply.rows {
         let id = row.get(0)?;
         let listener = row.text(1).and_then(|it| listeners.get(it));
         if let Some((listener, message)) = listener.zip(row.text(2))
             && !known.contains(&id)
         {
             lock(state).next_up = (message == NEXT_UP).then(|| link.config().clock.now());
-            listener.hear(message);
+            // Only the releaser learns whether a replica has acknowledged its write.
+            match reply.server.semi_sync {
+                Some(_) => listener.hear_doubted(message),
+                None => listener.hear(message),
+            }
             has_heard = true;
         }
         present.insert(id);

@@ -408,7 +408,7 @@ impl Executor {
 
 /// A background query fails only with its connection. The table may be locked, or a restore under
 /// way, which fails if a client recreates it.
-fn tolerate(outcome: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn tolerate(outcome: Result<(), Error>) -> Result<(), Error> {
     match outcome {
         Err(error) if error.remedy != Remedy::Reconnect => Ok(()),
         other => other,

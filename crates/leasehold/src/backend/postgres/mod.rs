@@ -47,6 +47,7 @@ mod sequence;
 mod session;
 mod table;
 mod takeover;
+mod writers;
 mod writes;
 
 /// Locks in a PostgreSQL database.

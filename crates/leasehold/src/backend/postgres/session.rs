@@ -18,10 +18,12 @@ use super::{
     notify_probe::NotifyProbe,
     sequence::Bounds,
     takeover::{self, Inbox},
+    writers::Writers,
 };
 use crate::{
     backend::{
         Cause, ClientId, Demand, Failure,
+        common::wire::is_grant,
         hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
@@ -60,6 +62,7 @@ enum Query<'a> {
     Unlisten,
     Heartbeat,
     Ping,
+    Writers,
 }
 
 /// The task of a connection.
@@ -77,6 +80,7 @@ pub(super) struct Session {
     latency: Latency,
     notify_probe: NotifyProbe,
     hints: Arc<Hints>,
+    writers: Writers,
     /// The server wakes a listening backend for every notification in its database.
     is_listening: bool,
     executor: Executor,
@@ -112,6 +116,7 @@ impl Session {
             server: 0,
             notify_probe: NotifyProbe::Sure,
             hints: Arc::default(),
+            writers: Writers::default(),
             is_listening: false,
         };
         session.connection = Some(catch_panic(session.connect()).await??);
@@ -163,6 +168,7 @@ impl Session {
             };
             let mut work = Work::default();
             let outcome = tokio::select! { biased;
+                () = self.writers.until_due(&clock) => self.list_writers(&mut connection).await,
                 order = self.inbox.next() => match order {
                     Some(order) if self.owes_heartbeat => {
                         self.inbox.waiting.push_front(order);
@@ -201,19 +207,24 @@ impl Session {
                     self.supervise(Query::Unlisten, &mut connection).await
                 }
             };
-            // What came beside the answers: who gives orders all the time must hear it too.
-            while let Some(heard) = connection.buffered() {
-                self.notify_probe.heard_by_chance();
-                self.hand_on(&heard);
-            }
+            self.hear_buffered(&mut connection);
             if outcome.is_ok() {
                 if self.executor.incarnation() != incarnation {
+                    self.writers = Writers::default();
                     self.listeners.values().for_each(Listener::reconnected);
                 }
                 self.connection = Some(connection);
                 continue;
             }
             self.abandon(connection, work);
+        }
+    }
+
+    /// Hears what came beside the answers, which a client that gives orders all the time needs too.
+    fn hear_buffered(&mut self, connection: &mut Connection) {
+        while let Some(heard) = connection.buffered() {
+            self.notify_probe.heard_by_chance();
+            self.hand_on(&heard);
         }
     }
 
@@ -250,6 +261,10 @@ impl Session {
         self.supervise(Query::Heartbeat, connection).await
     }
 
+    async fn list_writers(&mut self, connection: &mut Connection) -> Result<(), Lost> {
+        self.supervise(Query::Writers, connection).await
+    }
+
     async fn ping(&mut self, connection: &mut Connection) -> Result<(), Lost> {
         if self.config.activity.clients().stake() == Demand::Holding {
             self.supervise(Query::Ping, connection).await?;
@@ -277,6 +292,7 @@ impl Session {
                 }
                 Query::Heartbeat => catch_panic(self.executor.heartbeat(connection)).await,
                 Query::Ping => catch_panic(self.executor.ping(connection)).await,
+                Query::Writers => catch_panic(self.writers.list(connection, config)).await,
             };
             matches!(done, Ok(Ok(()))).then_some(()).ok_or(Lost)
         };
@@ -303,10 +319,15 @@ impl Session {
         }
     }
 
-    fn hand_on(&self, heard: &Notification) {
+    fn hand_on(&mut self, heard: &Notification) {
         if let Some(listener) = self.listeners.get(heard.channel()) {
-            self.hints.hear(heard.payload());
-            listener.hear(heard.payload());
+            let message = heard.payload();
+            self.hints.hear(message);
+            let now = self.config.clock.now();
+            match is_grant(message) && !self.writers.vouch_for(heard.process_id(), now) {
+                true => listener.hear_doubted(message),
+                false => listener.hear(message),
+            }
             if !self.notify_probe.is_sure() {
                 listener.doubt();
             }
@@ -346,6 +367,7 @@ impl Session {
         connection.send_deferred().await?;
         connection.is_supervised = true;
         self.server = server;
+        self.writers = Writers::default();
         (self.last_heartbeat, self.owes_heartbeat) = (self.config.clock.now(), false);
         self.is_listening = !self.listeners.is_empty();
         self.notify_probe = NotifyProbe::new(is_direct, self.last_heartbeat);

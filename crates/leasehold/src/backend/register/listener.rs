@@ -1,8 +1,11 @@
 //! How a process hears what others wrote for its clients.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    convert::identity,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use super::overflow::Overflow;
@@ -28,10 +31,22 @@ pub struct Listener {
 
 impl Listener {
     /// Passes on a message as it was written. It never blocks.
+    ///
+    /// A waiter starts its work on such a message, so it must come from a durable write.
     pub fn hear(&self, message: &str) {
+        self.pass_on(message, identity);
+    }
+
+    /// Passes on a message that proves no grant, because it may be forged or not yet replicated. The
+    /// waiter then confirms its grant with a write.
+    pub fn hear_doubted(&self, message: &str) {
+        self.pass_on(message, Event::doubted);
+    }
+
+    fn pass_on(&self, message: &str, change: fn(Event) -> Event) {
         self.silence.end();
         if let Some(event) = wire::read(message.as_bytes(), &self.prefix) {
-            self.overflow.tell(event);
+            self.overflow.tell(change(event));
         }
     }
 

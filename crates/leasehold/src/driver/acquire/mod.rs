@@ -161,6 +161,7 @@ impl<'a> Acquiring<'a> {
             give_up: deadlines.give_up(),
             backoff_deadline: deadlines.backoff(),
             renews: spec.renew != Renew::Never,
+            starts_early: settings.starts_early && !spec.needs_full_ttl,
             fresh_owners: shared.backend.capabilities().fresh_owners,
         };
         Ok(Self {

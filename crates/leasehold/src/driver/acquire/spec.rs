@@ -23,6 +23,8 @@ pub(crate) struct LockSpec {
     pub(crate) min_hold: Option<Duration>,
     /// The store gets it as a minimum hold, which the release then cuts to `min_hold`.
     pub(crate) crash_hold: Option<Duration>,
+    /// The work must not start on a short lease, because it cannot simply be tried again.
+    pub(crate) needs_full_ttl: bool,
     pub(crate) label: Label,
 }
 

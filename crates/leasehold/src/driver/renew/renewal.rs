@@ -288,7 +288,8 @@ impl<'a> Round<'a> {
         let shared = self.shared;
         let soon = self.limit();
         let left = self.batch[0].held.deadline() - shared.clock.now();
-        let shortest_ttl = self.batch.iter().map(|it| it.renewal.ttl.get()).min();
+        let pace = |due: &Due| due.held.lock().lifecycle.lease().pace(due.renewal.ttl);
+        let shortest_ttl = self.batch.iter().map(pace).min();
         let longest = soon.max(hedge::renewal_spacing(shortest_ttl.unwrap_or_default()));
         move |count| {
             let longest = if has_failed.load(Relaxed) {

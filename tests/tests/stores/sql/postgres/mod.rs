@@ -15,6 +15,7 @@ use super::*;
 mod claims;
 mod cleartext;
 mod fleet;
+mod notifications;
 mod schemas;
 mod startup;
 mod tokens;

@@ -31,6 +31,23 @@ async fn assert_has_full_ttl(sql: &Sql, guard: &Guard) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiter_starts_without_a_request_and_then_extends_its_lease() {
+    for releaser in [1, 2] {
+        let sql = Sql::default();
+        let clients = [sql.client(1), sql.client(2)];
+        let first = clients[releaser - 1].lock("x").acquire().await.unwrap();
+        let waiter = enqueue(&clients[0]).await;
+        first.release().await.unwrap();
+        sql.take_requests();
+        let second = waiter.await.unwrap();
+        assert!(second.remaining() < Duration::from_secs(9));
+        assert_eq!(sql.take_requests(), 0);
+        sleep(Duration::from_millis(100) + 2 * ROUND_TRIP).await;
+        assert_has_full_ttl(&sql, &second).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_that_takes_its_hand_off_late_renews() {
     let sql = Sql::default();
     let lock = sql.client(1).lock("x");
@@ -59,10 +76,11 @@ async fn a_waiter_that_is_cancelled_during_its_hand_off_frees_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_of_another_process_renews_without_a_read() {
+async fn a_waiter_of_another_process_confirms_without_a_read() {
     let sql = Sql::default();
     let first = sql.client(1).lock("x").acquire().await.unwrap();
     let waiter = enqueue(&sql.client(2)).await;
+    sleep(Duration::from_secs(4)).await;
     // After this, the releaser knows of the waiter.
     first.extend(TTL).await.unwrap();
     sql.take_requests();

@@ -3,10 +3,10 @@
 #![allow(clippy::disallowed_methods)] // a stopwatch in virtual time
 
 use leasehold_core::register::GracePeriod;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{sql::Sql, *};
-use crate::{Renew, terms::UnlessBusy};
+use crate::{Renew, backend::register::wire, terms::UnlessBusy};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -66,4 +66,23 @@ async fn a_lease_that_the_new_server_has_confirmed_is_not_restored_again() {
     sql.0.cells.0.lock().unwrap().values.clear();
     sleep(SECOND).await;
     guard.check().unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_the_former_server_has_pushed_is_confirmed() {
+    let sql = Sql::with_standby();
+    let holder = sql.client(1).lock("x").acquire().await.unwrap();
+    let waiter = sql.client(2).lock("x");
+    let mut waiter = Box::pin(waiter.acquire());
+    timeout(SECOND, &mut waiter).await.unwrap_err();
+    let before = sql.0.cells.0.lock().unwrap().values.clone();
+    let queue = wire::parse(&before["x"].1).unwrap().entry.queue;
+    let (token, owner) = (holder.fencing_token(), &queue[0].owner);
+    sql.fail_over(before);
+    sql.notify(
+        owner,
+        &format!("leasehold1 granted {} 0 {owner} x", token.get() + 1),
+    );
+    timeout(SECOND, waiter).await.unwrap_err();
+    holder.check().unwrap();
 }

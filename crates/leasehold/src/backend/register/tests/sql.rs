@@ -109,6 +109,10 @@ impl Sql {
         (self.0.listeners.lock().unwrap().values()).for_each(Listener::reconnected);
     }
 
+    pub(super) fn notify(&self, owner: &Owner, message: &str) {
+        self.0.listeners.lock().unwrap()[&owner.client()].hear(message);
+    }
+
     pub(super) fn take_requests(&self) -> u32 {
         self.0.requests.swap(0, Relaxed)
     }

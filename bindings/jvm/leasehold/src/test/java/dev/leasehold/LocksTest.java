@@ -35,6 +35,24 @@ class LocksTest extends Fixture {
   }
 
   @Test
+  void aWaiterStartsOnAShortLeaseAndExtendsIt() {
+    LeaseholdLock lock = locks.lock("a").withTtl(ofMinutes(10));
+    // A stalled thread can miss the first 100 ms.
+    until(
+        () -> {
+          Guard first = lock.acquire();
+          CompletableFuture<Guard> waiter = lock.acquireAsync();
+          untilWaiting("a", 1);
+          first.close();
+          try (Guard guard = waiter.get()) {
+            boolean isShort = guard.remaining().toSeconds() < 9;
+            until(() -> guard.remaining().toMinutes() > 8);
+            return isShort;
+          }
+        });
+  }
+
+  @Test
   void aTimeoutNamesTheHolder() throws Exception {
     locks.lock("a").withLabel("importer").acquire();
     LeaseholdLock lock = locks.lock("a").withWait(ofMillis(20));
