@@ -74,19 +74,17 @@ async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
         .min(call.deadline());
     // A renewal that was decided on before goes first.
     shared.renewing.idle().await;
-    let (request, what) = match conversion {
-        Conversion::HandOver => (
-            shared.backend.detach(CallContext::NORMAL, &renewal),
-            "the hand-over",
-        ),
-        Conversion::Downgrade => (
-            shared.backend.downgrade(CallContext::NORMAL, &renewal),
-            "the downgrade",
-        ),
-    };
-    let answer = match checked {
-        Ok(()) => shared.timeout(until, what, request).await,
-        Err(failure) => Err(failure),
+    let cx = CallContext::NORMAL;
+    let answer = match (checked, conversion) {
+        (Err(failure), _) => Err(failure),
+        (Ok(()), Conversion::HandOver) => {
+            let request = shared.backend.detach(cx, &renewal);
+            shared.timeout(until, "the hand-over", request).await
+        }
+        (Ok(()), Conversion::Downgrade) => {
+            let request = shared.backend.downgrade(cx, &renewal);
+            shared.timeout(until, "the downgrade", request).await
+        }
     };
     call.apply(Event::Converted {
         sent,

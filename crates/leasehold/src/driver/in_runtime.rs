@@ -7,9 +7,10 @@ use crate::{
     runtime,
 };
 
-/// A backend whose calls begin when they are first polled, and always find a tokio runtime.
+/// A backend whose calls always find a tokio runtime.
 ///
-/// The driver relies on the first: it creates a renewal, checks the guard, and only then sends it.
+/// A backend may begin its work before its future is polled. So the driver makes a call only once it
+/// has decided to send the request.
 #[derive(Debug)]
 pub(super) struct InRuntime(pub(super) Arc<dyn Backend>);
 
@@ -17,6 +18,9 @@ impl Backend for InRuntime {
     backend::forward!(@all [] self (self.0) [in_runtime]);
 }
 
-fn in_runtime<'a, T: 'a>(call: impl FnOnce() -> BoxFuture<'a, T> + Send + 'a) -> BoxFuture<'a, T> {
-    runtime::boxed(None, || async move { call().await })
+fn in_runtime<'a, T: 'a>(call: impl FnOnce() -> BoxFuture<'a, T>) -> BoxFuture<'a, T> {
+    match runtime::fallback() {
+        None => call(),
+        runtime => runtime::boxed(runtime, call),
+    }
 }

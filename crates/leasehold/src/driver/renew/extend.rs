@@ -34,13 +34,9 @@ pub(crate) async fn publish(guard: &Caller, note: String) -> Result<()> {
     let renewal = guard.capped_renewal(guard.ttl(), shared.clock.now());
     let request = async {
         checked?;
-        if_held(
-            guard,
-            shared
-                .backend
-                .annotate(CallContext::NORMAL, &renewal, Some(&note)),
-        )
-        .await
+        let cx = CallContext::NORMAL;
+        let annotate = async { shared.backend.annotate(cx, &renewal, Some(&note)).await };
+        if_held(guard, annotate).await
     };
     send(guard, "the note", request).await
 }

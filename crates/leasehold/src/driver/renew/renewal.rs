@@ -139,7 +139,8 @@ impl<'a> Round<'a> {
         let sent = shared.clock.now();
         let (positions, renewals) = self.refresh(sent);
         if !renewals.is_empty() {
-            let replies = decided.until_polled(caught(shared.backend.renew(cx, &renewals)));
+            let renew = Box::pin(async { shared.backend.renew(cx, &renewals).await });
+            let replies = decided.until_polled(caught(renew));
             let mut replies = replies.await.unwrap_or_default();
             let missing = || Err(shared.no_answer("the renewal"));
             replies.answers.resize_with(renewals.len(), missing);
@@ -380,8 +381,10 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     }
     let renewal = held.capped_renewal(held.ttl(), now);
     let until = now.after(shared.settings.call_timeout).min(held.deadline());
+    let cx = CallContext::NORMAL;
+    let annotate = Box::pin(async { shared.backend.annotate(cx, &renewal, Some(&note)).await });
     tokio::select! { biased;
-        _ = decided.until_polled(caught(shared.backend.annotate(CallContext::NORMAL, &renewal, Some(&note)))) => {}
+        _ = decided.until_polled(caught(annotate)) => {}
         () = shared.clock.sleep_until(until) => {}
     }
 }
