@@ -128,6 +128,14 @@ impl Grace {
             ..*lease
         };
 
+        // No write in the period raises the counter above the base. If it is there, a client whose
+        // period had ended may have granted the lock since the failover. A semaphore keeps its
+        // earlier members then, so only the count shows that this permit has been given away.
+        let is_member = entry.members.iter().any(|it| it.owner == *owner);
+        if turn.counter.last() > base && !is_member && !entry.fits(lease.mode) {
+            return None;
+        }
+
         // `Entry::reclaim` evicts members with a lower token, as holders whose release was lost. But
         // readers and permits from an earlier epoch have a lower token too, and may still be held.
         // Evicting them would admit a writer or an extra permit beside them, so we set them aside.
@@ -140,8 +148,6 @@ impl Grace {
         let mut restored = entry.clone();
         let sharers = Vec::from_iter(restored.members.extract_if(.., is_earlier_sharer));
 
-        // No write in the period raises the counter above the base. If it is there, a client whose
-        // period had ended has granted the lock since the failover, and the reclaim must fail.
         let is_restored = restored.reclaim(owner, &lease, base + 1..u64::MAX, turn);
         restored.members.extend(sharers);
         is_restored.then_some(restored)

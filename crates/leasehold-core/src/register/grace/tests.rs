@@ -186,3 +186,12 @@ fn a_reclaim_needs_the_period_and_a_lease_from_the_former_server() {
     assert_eq!(reclaims(1, 1), Some(false));
     assert_eq!(reclaims(3, 0), None);
 }
+
+#[test]
+fn a_late_reclaim_does_not_overfill_a_semaphore_that_has_granted_since() {
+    let mut row = Row::new(6, &[1, 3].map(|it| join(it, PERMIT)));
+    row.0.value.entry.members[1].token = FencingToken::new(BASE + 1).unwrap();
+    row.0.value.last_token = BASE + 1;
+    assert!(!row.keeps(2, lease(PERMIT, 7)));
+    assert_eq!(row.holders(), [1, 3].map(owner));
+}
