@@ -184,6 +184,8 @@ class SqlAlchemy(Bank):
                 account.balance += 1
             with self.locks.lock("b"):
                 other.balance = 100
+                with session.no_autoflush:
+                    session.scalar(sa.select(1))
                 session.refresh(other)
             session.commit()
             self.assertEqual((account.balance, other.balance), (1, 0))

@@ -49,9 +49,16 @@ def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
 
 def _query(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
     """Without autoflush, `populate_existing` would discard an earlier block's changes."""
-    if _earlier_changes(session):
+    if _earlier_changes(session) and _overwrites(*args, **kwargs):
         session.flush()
     return _use(method, session, *args, **kwargs)
+
+
+def _overwrites(statement: Any = None, *_: Any, **kwargs: Any) -> bool:
+    options = {**getattr(statement, "get_execution_options", dict)(), **kwargs}
+    options.update(kwargs.get("execution_options", {}))
+    of_query = getattr(options.get("_sa_orm_load_options"), "_populate_existing", False)
+    return bool(options.get("populate_existing") or of_query)
 
 
 def _reload(can_flush: bool, method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
