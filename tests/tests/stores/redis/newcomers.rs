@@ -1,6 +1,8 @@
 //! A few holders of every lock type on stock deployments, and newcomers that arrive during an outage.
 //! A newcomer knows nothing of the former server, and is often the first to reach the next.
 
+#![allow(clippy::disallowed_methods)] // an outage has a duration
+
 use std::{thread, time::Duration};
 
 use leasehold_testkit::{
@@ -36,6 +38,9 @@ const NEWCOMER: Workload = Workload {
     ..HOLDERS
 };
 
+/// After so long, the holders reconnect less often than a newcomer tries to connect.
+const OUTAGE: Duration = Duration::from_secs(2);
+
 fn progress(actors: &mut Actors, grants: usize) {
     let before = actors.grants();
     actors.wait_for_grants(before + grants);
@@ -66,6 +71,7 @@ fn crash_thirty_times(permissions: &[&str], data: Data) {
         progress(&mut actors, 3);
         server.kill();
         actors.add(NEWCOMER);
+        thread::sleep(OUTAGE);
         server.start_again(data);
         progress(&mut actors, 8);
     }
@@ -97,6 +103,7 @@ fn fail_over_ten_times(url: &str, mut fail_over: impl FnMut() + Send) {
         progress(&mut actors, 2);
         thread::scope(|scope| {
             scope.spawn(&mut fail_over);
+            thread::sleep(OUTAGE);
             actors.add(NEWCOMER);
         });
     }
