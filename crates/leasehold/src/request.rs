@@ -62,6 +62,14 @@ pub(crate) struct Defaults {
     pub(crate) label: Label,
 }
 
+impl Defaults {
+    /// The default TTL of a job that `tolerates` being blocked by a crashed run for so long.
+    pub(crate) fn job_ttl(&self, tolerates: impl FnOnce() -> Duration) -> Ttl {
+        let lowered = |least| Ttl::clamped(tolerates()).clamp(least, self.ttl);
+        self.least_job_ttl.map_or(self.ttl, lowered)
+    }
+}
+
 impl LockRequest {
     /// Requests exclusive locks on all of `names`. Duplicates count once.
     pub fn new(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
@@ -138,7 +146,10 @@ impl LockRequest {
         if matches!(renew, Some(Renew::AtMost(span)) if span < Ttl::MIN.get()) {
             return invalid("the maximum hold must be at least 100 ms");
         }
-        let ttl = defaults.map_or(Ttl::DEFAULT, |it| it.ttl);
+        let ttl = defaults.map_or(Ttl::DEFAULT, |it| match self.crash_hold {
+            Some(hold) => it.job_ttl(|| hold),
+            None => it.ttl,
+        });
         Ok(LockSpec {
             name,
             mode: self.mode,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, Cron, OncePer, backend::health::Verdict};
+use leasehold::{Client, Cron, LockRequest, OncePer, backend::health::Verdict};
 use leasehold_testkit::{
     proxy::Proxy,
     servers::{PgBouncer, PostgresServer, RedisCluster, RedisServer, SentinelSet},
@@ -85,5 +85,19 @@ async fn a_frequent_job_keeps_a_short_one_unless_one_is_chosen() {
         .unwrap();
     for lock in [chosen.lock("a"), client.lock("b").with_ttl(seconds(90))] {
         assert_eq!(ttl_of_job(lock.cron(cron("* * * * *"))).await, 90);
+    }
+}
+
+/// The ShedLock provider passes `lockAtMostFor` in this way.
+#[tokio::test]
+async fn it_does_not_outlast_a_schedulers_limit() {
+    let set = SentinelSet::of(1, 1);
+    let client = connect(&set.url()).await;
+    for (limit, ttl) in [(10, 30), (50, 50), (90, 90)] {
+        let mut request = LockRequest::new([limit.to_string()]);
+        request.confirm_expiry = true;
+        request.crash_hold = Some(Duration::from_secs(limit));
+        let held = client.acquire(&request).await.unwrap();
+        assert_eq!(held.ttl().get().as_secs(), ttl);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Mode, Ttl, run};
+use leasehold_core::{Mode, run};
 
 #[cfg(feature = "cron")]
 use super::occurrence;
@@ -344,13 +344,12 @@ impl OncePer {
     pub(super) fn lock_spec(&self) -> Result<LockSpec> {
         let Terms { client, request } = &self.terms;
         let mut spec = self.terms.ask(Mode::Exclusive)?;
-        if let (None, Some(least)) = (request.ttl, client.defaults().least_job_ttl) {
-            let tolerated = match &self.timing {
+        if request.ttl.is_none() {
+            spec.ttl = client.defaults().job_ttl(|| match &self.timing {
                 Timing::Period(period) => *period / 4,
                 #[cfg(feature = "cron")]
                 Timing::Cron(cron) => cron.tolerated_ttl(client.clock().wall()),
-            };
-            spec.ttl = Ttl::clamped(tolerated).clamp(least, spec.ttl);
+            });
         }
         Ok(spec)
     }
