@@ -71,7 +71,8 @@ impl ClientHandle {
         }
     }
 
-    /// What the store has confirmed to the client, and so could lose in a crash.
+    /// [`Demand::Holding`] if the client has a valid guard, whose lock a crash could lose, and otherwise
+    /// [`Demand::Nothing`].
     #[must_use]
     pub fn stake(&self) -> Demand {
         self.owners().map_or(Demand::Nothing, |it| it.stake())

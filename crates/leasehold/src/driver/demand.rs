@@ -35,16 +35,11 @@ impl Owners for Shared {
 
     fn stake(&self) -> Demand {
         let now = self.clock.now();
-        let stake = |state: Arc<LockState>| {
-            let inner = state.lock();
-            match inner.lifecycle.phase() {
-                Phase::Acquiring(_) if inner.has_queued => Demand::Pending,
-                _ if inner.lifecycle.reclaim(now, true).is_some() => Demand::Holding,
-                _ => Demand::Nothing,
-            }
-        };
-        let stakes = self.registry.all().into_iter().map(stake);
-        stakes.max().unwrap_or(Demand::Nothing)
+        let is_valid = |state: &Arc<LockState>| state.lock().lifecycle.reclaim(now, true).is_some();
+        match self.registry.all().iter().any(is_valid) {
+            true => Demand::Holding,
+            false => Demand::Nothing,
+        }
     }
 
     fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {

@@ -48,8 +48,6 @@ pub(crate) struct Inner {
     pub(super) note: Option<String>,
     /// An adopted lease may have a value that this client does not know.
     pub(super) is_adopted: bool,
-    /// The store has given it a place in the queue.
-    pub(super) has_queued: bool,
     /// Keeps others from adopting the lease, until this owner is forgotten.
     pub(super) adoption_marker: Option<Arc<Caller>>,
     /// This owner is such a marker, so it ends after its lease, and not by a shutdown.
@@ -106,7 +104,6 @@ impl LockState {
                 signals: Signals::default(),
                 note: None,
                 is_adopted: false,
-                has_queued: false,
                 adoption_marker: None,
                 is_adoption_marker: false,
                 origin: None,

@@ -206,7 +206,6 @@ impl<'a> Acquiring<'a> {
                 let fresh_owners = shared.backend.capabilities().fresh_owners;
                 self.responses.answered(&answer, fresh_owners);
                 if matches!(answer, Attempt::Queued(_)) && self.place.is_none() {
-                    self.caller.lock().has_queued = true;
                     self.place = shared.backend.keep_place(&self.caller.owner);
                 }
                 if matches!(&answer, Attempt::Queued(it) if it.place >= LONG_QUEUE)
