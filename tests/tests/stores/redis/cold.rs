@@ -50,7 +50,7 @@ pub(super) async fn is_paused(peer: &Peer) -> bool {
     matches!(attempt.unwrap(), Attempt::InGrace { .. })
 }
 
-/// Outlasts a [`BRIEF`] period, and the second in which its server may still be cold.
+/// Outlasts a [`BRIEF`] period, and the second in which its clients ignore a cold server.
 async fn outlast_slack() {
     sleep(Duration::from_millis(1300)).await;
 }
@@ -132,6 +132,26 @@ async fn a_newcomer_lets_the_holders_restore_their_locks() {
         proxy.recover();
         until_restored(&connect(&url).await, &guard).await;
     }
+}
+
+/// The snapshot has the key of that period, and no run id tells that it is another process's.
+#[tokio::test]
+async fn a_crash_right_after_a_period_begins_another() {
+    let mut server = cold();
+    let url = url(&server, APP, BRIEF);
+    Peer::join(&url).await.take("a").await;
+    server.cli(&["SAVE"]);
+    server.restart(Data::Kept);
+    assert!(is_paused(&Peer::join(&url).await).await);
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_to_load_scripts_pauses_once() {
+    let server = cold();
+    require_redis_7(&server, "to deny a subcommand");
+    server.cli(&["ACL", "SETUSER", "app", "-script|load"]);
+    let client = connect(&url(&server, APP, "")).await;
+    drop(client.lock("a").try_acquire().await.unwrap());
 }
 
 #[tokio::test]

@@ -103,6 +103,8 @@ impl Connection {
             let mut replies = self.ask_all(&question).await.map_err(unsent)?;
             cache = Cache::read(&replies.pop().unwrap_or(Value::Nil));
             grace.lacks_scripts.store(cache.lacks_scripts, SeqCst);
+            // A server that has refused the mark must not get one period after another.
+            cache.is_cold &= !grace.has_recent_period();
         }
         let slot = grace.config.shard.lowest_slot.load(SeqCst);
         let (knew, silence) = grace.last_known(slot).unwrap_or_default();

@@ -100,6 +100,7 @@ impl Period {
     pub(super) fn refuse(&self) -> Fault {
         if !self.is_logged.swap(true, Relaxed) {
             tracing::warn!(
+                parent: None,
                 "locks pause briefly on a new, restarted or promoted server, so that holders can \
                  restore theirs; in tests, add ?grace=0 to the URL"
             );
@@ -246,6 +247,12 @@ impl Grace {
     pub(super) fn period(&self) -> Option<Arc<Period>> {
         let period = self.state.lock().period.clone();
         period.filter(|it| self.config.clock.now() < it.end)
+    }
+
+    /// Whether a period is running, or has ended a moment ago.
+    pub(super) fn has_recent_period(&self) -> bool {
+        let end = self.state.lock().period.as_ref().map(|it| it.end);
+        end.is_some_and(|it| self.config.clock.now() < it.after(Duration::from_secs(1)))
     }
 
     /// Whether `calls` must first ask for the [period](Connection::grace_period). Reads never do.

@@ -23,8 +23,6 @@
 local LAG = 5000000
 -- A client dates a promotion if the former primary has answered it so shortly before the first use.
 local RECENT = 120000000
--- How long after a period's end its server may still be cold.
-local SLACK = 1000000
 
 -- A field of INFO. It is nil if an ACL or a service forbids the command, or the server lacks the field.
 local function field(section, name)
@@ -44,8 +42,8 @@ local has_ids = run and was and was ~= '0'
 local is_other = has_ids and was ~= run
 local knew_other = run and knew ~= '' and knew ~= run
 
--- Without both run ids, a cold server whose period should be over is another process.
-if not was or is_other or not has_ids and is_cold and now - start > ARGV[3] + SLACK then
+-- Without both run ids, a cold server whose period is over is another process.
+if not was or is_other or not has_ids and is_cold and now - start > tonumber(ARGV[3]) then
   start, follows = now, '0'
 end
 -- Once set, the flag stays, or a client that knows less would end the period for all.
