@@ -94,7 +94,11 @@ export class Client implements AsyncDisposable {
   }
 
   /** Reports the last twenty recorded runs of a job and the misses between them, newest first. */
-  async jobHistory(name: string, options?: Abortable, ...extra: never[]): Promise<JobHistoryEntry[]> {
+  async jobHistory(
+    name: string,
+    options?: Abortable,
+    ...extra: never[]
+  ): Promise<JobHistoryEntry[]> {
     const signal = signalOf(options, extra)
     return parseRecords(await settle(ready(this.#native).jobHistory(lockName(name)), signal))
   }

@@ -52,6 +52,8 @@ export interface JobHistoryEntry {
 /** @internal */
 export function parseRecords<T extends JobRecord | JobHistoryEntry>(json: string): T[] {
   return JSON.parse(json, (key, value) =>
-    ['startedAt', 'dueAt', 'last'].includes(key) && value !== null ? new Date(Math.round(value)) : value,
+    ['startedAt', 'dueAt', 'last'].includes(key) && value !== null
+      ? new Date(Math.round(value))
+      : value,
   )
 }
