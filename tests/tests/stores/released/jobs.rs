@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Client, Cron, JobEnding, JobOutcome, JobRecord, JobRun};
+use leasehold::{Client, Cron, JobEnding, JobHistoryEntry, JobOutcome, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use super::restore::MINUTE;
@@ -123,6 +123,25 @@ pub(super) async fn check_last_failures(client: &Client) {
         run.finish(JobEnding::Succeeded).await.unwrap();
         assert_eq!(last_failure().await, (outcome, status, token));
     }
+}
+
+/// `report` has the `expected` history. The daily job `sync` has just run, and its lock is free.
+pub(super) async fn check_history_and_period(client: &Client, expected: &Value) {
+    let summary = |entry: JobHistoryEntry| {
+        let due = entry.due_at.unwrap().duration_since(UNIX_EPOCH).unwrap();
+        let run = entry.run.as_ref();
+        json!({
+            "due_at": due.as_millis() as u64, "missed": entry.miss.map(|it| it.count),
+            "outcome": run.map(|it| it.outcome.as_str()), "host": run.map(|it| &it.host),
+        })
+    };
+    let history = client.job_history("report").await.unwrap();
+    assert_eq!(
+        Value::from_iter(history.into_iter().map(summary)),
+        *expected
+    );
+    let daily = client.lock("sync").once_per(Duration::from_hours(24));
+    assert!(daily.call().await.unwrap().into_run().is_none());
 }
 
 /// Of the overlapping runs of `report é`, one has succeeded, one was killed, and one is running. For two

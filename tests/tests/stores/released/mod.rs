@@ -110,6 +110,14 @@ async fn overlapping_runs_and_lasting_conflicts() {
 }
 
 #[tokio::test]
+async fn a_jobs_history_and_the_marker_of_a_period() {
+    let (server, format) = ([RedisServer::start()], "0.3.0/redis-jobs");
+    restore::redis(&server, format);
+    let expected = &restore::fixture(format)["history"];
+    jobs::check_history_and_period(&connect(&server[0].url()).await, expected).await;
+}
+
+#[tokio::test]
 async fn an_adoption_marker_and_the_epoch_of_a_restarted_redis() {
     let server = [RedisServer::start()];
     restore::redis(&server, "0.2.0/redis");
