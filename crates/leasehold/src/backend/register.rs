@@ -22,6 +22,7 @@ pub(crate) mod http;
 mod interface;
 mod listener;
 mod listing;
+mod loss;
 mod operations;
 mod overflow;
 pub(super) mod permit;
@@ -47,6 +48,8 @@ pub use interface::{
 #[doc(hidden)]
 pub use interface::{Swap, Swapped};
 pub use listener::Listener;
+#[doc(hidden)]
+pub use loss::Failover;
 pub use properties::{Pace, Properties};
 pub use store::{RegisterStore, Settings};
 #[cfg(any(

@@ -54,6 +54,8 @@ macro_rules! on_each_deployment {
     };
 }
 
+mod jobs;
+
 fn spawn<'a, S: Replicated>(
     scope: &'a thread::Scope<'a, '_>,
     name: &str,

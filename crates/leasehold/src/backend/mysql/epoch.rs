@@ -24,10 +24,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, Failure,
-        common::{
-            epoch::LatestEpoch,
-            skew::{RESTORED, TOLERANCE},
-        },
+        common::skew::{RESTORED, TOLERANCE},
     },
     sync::Mutex,
 };
@@ -56,7 +53,6 @@ const MINUTE: i64 = 60_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Epoch {
     base: AtomicU64,
-    pub(super) latest: LatestEpoch,
     /// The token at the server's start, which may have been from an old copy.
     started: AtomicU64,
     /// The highest that was read.
@@ -137,6 +133,10 @@ impl Epoch {
         self.base.load(SeqCst).max(self.started.load(SeqCst))
     }
 
+    pub(super) fn is_unread(&self) -> bool {
+        !self.is_known.load(SeqCst)
+    }
+
     pub(super) fn memory(&self) -> Memory {
         Memory {
             base: self.base.load(SeqCst),
@@ -186,7 +186,7 @@ impl Epoch {
         // Without a jump, the table was new or emptied, and nobody expects it to have kept a lock.
         let age = stored.epoch().filter(|it| it.1 > 0).map(|_| stored.age);
         let Config { grace, clock, .. } = link.config();
-        self.latest.observe(stored.base, age, *grace, clock.now());
+        link.epoch.observe(stored.base, age, *grace, clock.now());
         if self.base.fetch_max(stored.base, SeqCst) < stored.base && memory.is_known {
             link.recheck();
         }

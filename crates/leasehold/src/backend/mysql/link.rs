@@ -17,7 +17,7 @@ use super::{
     statement::{ResultSet, Row},
 };
 use crate::{
-    backend::{CallContext, Failure, Sent, hedge, register::Listener},
+    backend::{CallContext, Failure, Sent, common::epoch::LatestEpoch, hedge, register::Listener},
     error::ErrorKind,
 };
 
@@ -50,6 +50,7 @@ pub(super) struct Link {
     pool: Arc<Pool>,
     /// Its only permit is held during a poll.
     polling: Semaphore,
+    pub(super) epoch: LatestEpoch,
 }
 
 /// The rows of a query, and the server that they came from.
@@ -94,6 +95,7 @@ impl Link {
         Self {
             pool: Arc::new(Pool::new(config)),
             polling: Semaphore::new(1),
+            epoch: LatestEpoch::default(),
         }
     }
 
@@ -247,6 +249,7 @@ impl Link {
                 Ok(results) => {
                     let server = Arc::clone(&pooled.session.server);
                     pooled.put_back();
+                    self.epoch.hear(&server.identity, config.clock.now());
                     return Ok(results.map(|results| (server, results)));
                 }
                 Err(error) => error,

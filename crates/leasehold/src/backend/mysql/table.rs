@@ -33,8 +33,8 @@ use crate::{
         CallContext, ClientId, Cursor, Failure, Finding,
         common::{skew, sql},
         register::{
-            Change, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped,
-            SweepRange, Written,
+            Change, Failover, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys, Swap,
+            Swapped, SweepRange, Written,
         },
     },
     error::ErrorKind,
@@ -334,7 +334,13 @@ impl Register for Table {
     }
 
     fn grace_period(&self) -> Option<GracePeriod> {
-        self.epoch.latest.grace_period()
+        self.link.epoch.grace_period()
+    }
+
+    /// A client that has only listed names has not read the epoch yet.
+    fn failover(&self) -> Option<Failover> {
+        let failover = self.link.epoch.failover(self.link.config().clock.now());
+        failover.or_else(|| self.epoch.is_unread().then(Failover::default))
     }
 
     /// With the values, because reading each would take many round trips on a small pool.

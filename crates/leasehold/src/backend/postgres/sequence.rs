@@ -260,12 +260,16 @@ impl Sequence {
         if rows.iter().any(|it| it.text(0) == "jumped") {
             tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
         }
-        self.observe_clock(row, config.clock.now())?;
         // A table without an epoch is new or emptied, and nobody expects it to have kept a lock.
         let is_new = rows.iter().any(|it| it.text(0) == "created");
         let age = row.number(6).ok().filter(|_| !is_new);
         let now = config.clock.now();
         check_fresh(age, config.grace, now - sent)?;
+        if let Some((former, (_, heard))) = self.identity.as_deref().zip(self.clocks) {
+            self.bounds.epoch.hear(timeline_of(former), heard);
+        }
+        self.bounds.epoch.hear(timeline_of(row.text(4)), now);
+        self.observe_clock(row, now)?;
         (self.bounds.epoch).observe(row.number(3).unwrap_or(0), age, config.grace, now);
         let floor: i64 = row.number(2)?;
         // The server may have started from an old copy. A start in the future is a clock step.
@@ -346,6 +350,11 @@ impl Sequence {
             in_epoch(schema, "true"),
         )
     }
+}
+
+/// The part of an epoch's `identity` that names the server.
+fn timeline_of(identity: &str) -> &str {
+    identity.split_once(' ').map_or(identity, |it| it.0)
 }
 
 /// The token that corresponds to the server's `time`, a timestamp.

@@ -29,8 +29,8 @@ use crate::backend::{
     CallContext, ClientId, Cursor, Failure, Finding, Sent,
     common::{skew, sql},
     register::{
-        Change, Claim, Claimed, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys,
-        Swap, Swapped, SweepRange, Written,
+        Change, Claim, Claimed, Failover, Found, Listener, Properties, Register, SWEEP_STEP,
+        ScannedKeys, Swap, Swapped, SweepRange, Written,
     },
 };
 
@@ -265,6 +265,10 @@ impl Register for Table {
 
     fn grace_period(&self) -> Option<GracePeriod> {
         self.bounds.epoch.grace_period()
+    }
+
+    fn failover(&self) -> Option<Failover> {
+        self.bounds.epoch.failover(self.config.clock.now())
     }
 
     async fn scan(

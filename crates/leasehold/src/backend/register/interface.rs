@@ -4,7 +4,7 @@ use std::{fmt, future::Future, time::Duration};
 
 use leasehold_core::{Instant, register::GracePeriod};
 
-use super::{listener::Listener, properties::Properties};
+use super::{listener::Listener, loss::Failover, properties::Properties};
 use crate::backend::{CallContext, ClientId, Cursor, Failure, Finding};
 
 /// A store that replaces a value on condition that it is still the one that was read.
@@ -105,6 +105,13 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// base, it is known before any value from that server is returned. No claim is granted in it.
     #[doc(hidden)]
     fn grace_period(&self) -> Option<GracePeriod> {
+        None
+    }
+
+    /// What this process knows of the store's last change of server, as early as it knows the base.
+    /// It is `None` if there is known to be none.
+    #[doc(hidden)]
+    fn failover(&self) -> Option<Failover> {
         None
     }
 

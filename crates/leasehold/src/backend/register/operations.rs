@@ -1,6 +1,6 @@
 //! What a register's store does for each call of the driver.
 
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
@@ -16,7 +16,8 @@ use super::{
 use crate::backend::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
     Failure, Finding, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies,
-    Request, ScanStep, Status, common::activity,
+    Request, ScanStep, Status,
+    common::{activity, warnings::is_reserved},
 };
 
 impl<R: Register> Backend for RegisterStore<R> {
@@ -57,7 +58,7 @@ impl<R: Register> Backend for RegisterStore<R> {
 
     fn acquire<'a>(
         &'a self,
-        _: &'a CallContext,
+        cx: &'a CallContext,
         request: &'a Request,
     ) -> BoxFuture<'a, Result<Attempt, Failure>> {
         self.track(move || async move {
@@ -71,11 +72,20 @@ impl<R: Register> Backend for RegisterStore<R> {
                 return Ok(parked);
             }
             let command = Command::Acquire(request.clone());
-            let mut attempt = match self.run(&request.name, command).await? {
+            let answer = self.run(&request.name, command).await?;
+            shared.share_loss_soon();
+            let mut attempt = match answer {
                 Answer::Attempt(attempt) => attempt,
                 Answer::InGrace(until) => return Ok(Attempt::InGrace { until }),
                 _ => return Err(closed()),
             };
+            if let Attempt::Granted(grant) = &mut attempt
+                && is_reserved(request.name.as_str())
+            {
+                let share =
+                    |shared: Arc<Shared<R>>, cx| async move { shared.share_loss(&cx).await };
+                grant.lost_before = self.read(cx, share).await.map_err(Failure::maybe_sent)?;
+            }
             shared.overflow.answered(&request, &attempt, shared.now());
             if let Attempt::Busy(busy) = &mut attempt
                 && busy.is_shed
@@ -106,10 +116,12 @@ impl<R: Register> Backend for RegisterStore<R> {
             {
                 self.shared.listen(&adopted.owner.client());
             }
-            match renewals {
+            let replies = match renewals {
                 [only] => vec![self.change(only, Command::Renew(only.clone())).await].into(),
                 _ => self.shared.renew_all(renewals).await,
-            }
+            };
+            self.shared.share_loss_soon();
+            replies
         })
     }
 
@@ -191,7 +203,14 @@ impl<R: Register> Backend for RegisterStore<R> {
         cx: &'a CallContext,
         name: &'a Name,
     ) -> BoxFuture<'a, Result<Status, Failure>> {
-        self.track(move || self.read(cx, move |shared, cx| shared.status(cx, name.clone())))
+        self.track(move || {
+            let name = name.clone();
+            self.read(cx, |shared, cx| async move {
+                let mut status = Arc::clone(&shared).status(cx.clone(), name).await?;
+                shared.add_loss(&cx, slice::from_mut(&mut status)).await?;
+                Ok(status)
+            })
+        })
     }
 
     fn scan<'a>(
@@ -204,7 +223,9 @@ impl<R: Register> Backend for RegisterStore<R> {
             let prefix = prefix.to_owned();
             let cursor = cursor.cloned();
             self.read(cx, |shared, cx| async move {
-                shared.scan_step(&cx, &prefix, cursor.as_ref()).await
+                let mut step = shared.scan_step(&cx, &prefix, cursor.as_ref()).await?;
+                shared.add_loss(&cx, &mut step.entries).await?;
+                Ok(step)
             })
             .await
         })

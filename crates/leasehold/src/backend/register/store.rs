@@ -1,6 +1,9 @@
 //! The store over a register, and the state that its calls share.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant,
@@ -65,6 +68,8 @@ pub(super) struct Shared<R: Register> {
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
     pub(super) history: History,
+    /// The base of the latest epoch for which this process shares its evidence of a loss.
+    pub(super) reported_base: AtomicU64,
     pub(super) latency: Latency,
     pub(super) read_latency: Latency,
     pub(super) write_latency: Latency,
@@ -174,6 +179,7 @@ impl<R: Register> RegisterStore<R> {
             runtime: Handle::current(),
             names: Names::default(),
             history: History::default(),
+            reported_base: AtomicU64::new(0),
             latency: Latency::default(),
             read_latency: Latency::default(),
             write_latency: Latency::default(),

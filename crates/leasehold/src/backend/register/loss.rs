@@ -1,0 +1,169 @@
+//! Dates what a failover of a SQL database may have lost, for scheduled jobs.
+//!
+//! A promoted standby does not tell when its primary ended, and it may be first used much later. So a
+//! new epoch alone is no loss, or a planned failover would cost the next job that is called late. There
+//! are two kinds of evidence, and the key [`LOST`] keeps the latest time for all other clients:
+//!
+//! - A client has heard from the former primary. Whoever wrote a run marker there heard from it after
+//!   the job was due, and no client hears from it after a planned failover.
+//! - A crontab's runner wants to start a job late, and so has no better time than the first use.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use super::{
+    interface::{Change, Found, Register, Written},
+    store::Shared,
+};
+use crate::{
+    backend::{CallContext, Failure, Status, common::warnings::is_reserved},
+    task::spawn_on,
+};
+
+/// Its value is the microseconds from the end of the loss to the value's write.
+const LOST: &str = "~lost";
+
+/// A client that was silent for longer than this before the first use has not seen the failover.
+const MAX_SILENCE: Duration = Duration::from_secs(120);
+
+/// A call that is this late may itself be the first use.
+const CALL_DELAY: Duration = Duration::from_secs(5);
+
+/// The first attempt creates no value, because most calls have nothing to store.
+const ATTEMPTS: u32 = 8;
+
+/// What a process knows of the store's last change of server. Each field is a time until now.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Failover {
+    /// Since a client began the epoch, unless the store was new or emptied.
+    pub since_first_use: Option<Duration>,
+    /// Since the last reply that this process had from another server.
+    pub since_former_reply: Option<Duration>,
+}
+
+impl Failover {
+    /// How long ago the loss ended, by what this process knows.
+    fn since_loss(self, is_late_start: bool) -> Option<Duration> {
+        let first_use = self.since_first_use?;
+        let seen = (self.since_former_reply).filter(|it| *it <= first_use + MAX_SILENCE);
+        let assumed = is_late_start.then_some(first_use + CALL_DELAY);
+        seen.into_iter().chain(assumed).min()
+    }
+}
+
+impl<R: Register> Shared<R> {
+    /// Adds the time of a loss to those `statuses` that belong to jobs. It writes nothing.
+    pub(super) async fn add_loss(
+        &self,
+        cx: &CallContext,
+        statuses: &mut [Status],
+    ) -> Result<(), Failure> {
+        if !statuses.iter().any(|it| is_reserved(&it.name)) || self.register.failover().is_none() {
+            return Ok(());
+        }
+        // On MySQL a read can begin an epoch, which a listing must not do.
+        let found = match self.register.scan(cx, LOST, None).await?.0.pop() {
+            Some((_, None)) => self.fetch(cx, LOST, false).await?,
+            listed => listed.and_then(|it| it.1),
+        };
+        let stored = since_stored_loss(found.as_ref());
+        let own = self.since_own_loss(false);
+        let lost_before = self.date(stored.into_iter().chain(own).min());
+        for status in statuses {
+            status.lost_before = lost_before;
+        }
+        Ok(())
+    }
+
+    /// The time of a loss, after storing this process's own evidence if that is later.
+    pub(super) async fn share_loss(&self, cx: &CallContext) -> Result<Option<Duration>, Failure> {
+        if self.register.failover().is_none() {
+            return Ok(None);
+        }
+        for attempt in 0..ATTEMPTS {
+            let found = self.fetch(cx, LOST, attempt > 0).await?;
+            let stored = since_stored_loss(found.as_ref());
+            let own = self.since_own_loss(cx.is_late_start());
+            let Some(own) = own.filter(|own| stored.is_none_or(|it| *own < it)) else {
+                return Ok(self.date(stored));
+            };
+            let lost_before = self.date(Some(own));
+            let change = Change {
+                key: LOST,
+                seen: found.as_ref().map(|it| &it.version),
+                text: &own.as_micros().to_string(),
+                is_free: false,
+                last_token: 0,
+                notifications: &[],
+            };
+            if self.register.write(cx, &[change]).await? != Written::Changed {
+                return Ok(lost_before);
+            }
+        }
+        Err(Failure::contended())
+    }
+
+    /// Stores this process's evidence of a new failover, within the grace period. Reclaims go first,
+    /// and the clients take turns, so that few of them have to write.
+    pub(super) fn share_loss_soon(self: &Arc<Self>) {
+        if self.since_own_loss(false).is_none() {
+            return;
+        }
+        let base = self.register.base();
+        if self.reported_base.swap(base, Relaxed) == base {
+            return;
+        }
+        let shared = Arc::clone(self);
+        spawn_on(&self.runtime, async move {
+            let pause = Duration::from_millis(1000 + shared.random.bits() % 1000);
+            let clock = &shared.clock;
+            clock.sleep_until(clock.now().after(pause)).await;
+            if let Err(failure) = shared.share_loss(CallContext::NORMAL).await {
+                tracing::debug!(%failure, "the time of the failover is not stored yet");
+                shared.reported_base.store(0, Relaxed);
+            }
+        });
+    }
+
+    fn since_own_loss(&self, is_late_start: bool) -> Option<Duration> {
+        self.register.failover()?.since_loss(is_late_start)
+    }
+
+    /// The time since 1970 that was so long `ago`.
+    fn date(&self, ago: Option<Duration>) -> Option<Duration> {
+        Duration::from_micros(self.clock.wall_micros()).checked_sub(ago?)
+    }
+}
+
+fn since_stored_loss<V>(found: Option<&Found<V>>) -> Option<Duration> {
+    let Found { text, age, .. } = found?;
+    Some(Duration::from_micros(text.parse().ok()?) + (*age)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_needs_a_recent_reply_from_the_former_primary_or_a_late_start() {
+        for (first_use, former_reply, is_late_start, expected) in [
+            (Some(10), None, false, None),
+            (Some(10), Some(130), false, Some(130)),
+            (Some(10), Some(131), false, None),
+            (Some(10), None, true, Some(15)),
+            (Some(10), Some(11), true, Some(11)),
+            (Some(10), Some(60), true, Some(15)),
+            (None, Some(1), true, None),
+        ] {
+            let failover = Failover {
+                since_first_use: first_use.map(Duration::from_secs),
+                since_former_reply: former_reply.map(Duration::from_secs),
+            };
+            let expected = expected.map(Duration::from_secs);
+            assert_eq!(failover.since_loss(is_late_start), expected, "{failover:?}");
+        }
+    }
+}
