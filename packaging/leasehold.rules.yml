@@ -11,12 +11,20 @@ groups:
         annotations:
           summary: "The last run of {{ $labels.name }} failed, was terminated or crashed."
       - alert: LeaseholdJobOverdue
-        expr: leasehold_job_overdue == 1 unless leasehold_job_running_seconds
+        expr: >-
+          leasehold_job_overdue == 1 unless leasehold_job_running_seconds
+          unless leasehold_job_unconfirmed == 1
         for: 1m
         keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
           summary: "No host has started {{ $labels.name }} on schedule."
+      - alert: LeaseholdJobUnconfirmed
+        expr: leasehold_job_unconfirmed == 1
+        keep_firing_for: 6m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store may have lost a run or a resume of {{ $labels.name }}. Read the hosts' logs before you run it by hand."
       # The next run notices a miss, and ends the overdue state before that can fire.
       - alert: LeaseholdJobMissed
         expr: leasehold_job_missed == 1

@@ -51,6 +51,7 @@ fn record(language: Language, job: &JobRecord) -> Value {
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),
+        "unconfirmed": job.is_unconfirmed(),
         language.spell("last_miss"): job.last_miss.map(|it| miss(language, it)),
         language.spell("due_at"): time(language, job.due_at),
         language.spell("last_run"): run(&job.last_run),

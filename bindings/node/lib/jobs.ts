@@ -37,7 +37,9 @@ export interface JobRecord {
   /** Whether a run has noticed missed occurrences in the last 15 minutes. */
   missed: boolean
   lastMiss: JobMiss | null
-  /** The verdict of `leasehold jobs --check`: neither failed, overdue nor missed. */
+  /** Whether the store may have lost a run or a resume. Read the hosts' logs before you run the job by hand. */
+  unconfirmed: boolean
+  /** The verdict of `leasehold jobs --check`: neither failed, overdue, missed nor unconfirmed. */
   healthy: boolean
 }
 

@@ -197,7 +197,7 @@ class Records(Case):
         self.assertRaises(ZeroDivisionError, job.run, lambda: 1 / 0)
         [record] = self.locks.jobs()
         self.assertEqual((record.name, record.period), ("job", 3600))
-        self.assertEqual((record.failed, record.overdue), (True, False))
+        self.assertEqual((record.failed, record.overdue, record.unconfirmed), (True, False, False))
         self.assertEqual((record.last_run.outcome, record.last_success), ("failed", None))
         failure = record.last_run
         job.run(until, lambda: self.locks.jobs()[0].last_run.outcome == "running")

@@ -97,7 +97,11 @@ pub(crate) fn summary(job: &JobRecord) -> String {
     {
         text = format!("{text}, previously {}", outcome(previous));
     }
-    if job.is_overdue() {
+    if job.unconfirmed_before.is_some() {
+        text = format!("unconfirmed, last known run {text}");
+    } else if job.is_unconfirmed() {
+        text = format!("unconfirmed pause, last run {text}");
+    } else if job.is_overdue() {
         text = format!("overdue, last run {text}");
     } else if job.command_conflict {
         text = format!("another command has the same name, last run {text}");
@@ -108,6 +112,25 @@ pub(crate) fn summary(job: &JobRecord) -> String {
         Some(others) => format!("{text}; also scheduled as {others}"),
         None => text,
     }
+}
+
+/// Why the job is unconfirmed, and what to do about it.
+pub(crate) fn unconfirmed(job: &JobRecord) -> Option<String> {
+    let Some(before) = job.unconfirmed_before else {
+        return unconfirmed_pause(job.pause.as_ref()?);
+    };
+    Some(format!(
+        "the store has restarted or failed over, and may have lost a run or its result from before \
+         {}; read the hosts' logs before you run the job by hand",
+        Wall::from(before).to_seconds()
+    ))
+}
+
+/// The same for a pause, which needs no record.
+pub(crate) fn unconfirmed_pause(pause: &JobPause) -> Option<String> {
+    let text = "the store has restarted or failed over since the job was paused, and may have lost \
+                a resume; pause or resume the job again";
+    pause.unconfirmed.then(|| text.into())
 }
 
 /// For example `3, last 5 m ago`.
@@ -129,11 +152,13 @@ pub(crate) fn pause(pause: &JobPause) -> String {
 
 /// The line that `status` adds for a pause, which needs no record.
 pub(crate) fn pause_line(current: &JobPause) -> String {
-    format!("  paused: {}\n", pause(current))
+    let mut text = format!("  paused: {}\n", pause(current));
+    text.extend(unconfirmed_pause(current).map(|it| format!("  unconfirmed: {it}\n")));
+    text
 }
 
 pub(crate) fn pause_object(pause: &JobPause) -> Value {
-    json!({ "until": Wall::from(pause.until).to_string(), "by": pause.by })
+    json!({ "until": Wall::from(pause.until).to_string(), "by": pause.by, "unconfirmed": pause.unconfirmed })
 }
 
 /// Every paused job among `jobs`, and those that are paused `without_record`.
@@ -214,7 +239,12 @@ pub(crate) fn text(job: &JobRecord) -> String {
         text += "  missed: another command has the same name, so each occurrence runs only one\n";
     }
     text.extend(conflict(job).map(|it| format!("  also scheduled as: {it}\n")));
-    let due = if job.is_overdue() {
+    // The line of a pause has its own explanation.
+    let doubt = job.unconfirmed_before.and_then(|_| unconfirmed(job));
+    text.extend(doubt.map(|it| format!("  unconfirmed: {it}\n")));
+    let due = if Some(job.due_at) < job.unconfirmed_before {
+        "unconfirmed, was due"
+    } else if job.is_overdue() {
         "overdue, was due"
     } else {
         "due"
@@ -272,6 +302,8 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),
+        "unconfirmed": job.is_unconfirmed(),
+        "hint": unconfirmed(job),
         "last_miss": job.last_miss.map(miss_object),
         "last_skip": job.last_skip.map(|it| Wall::from(it).to_string()),
         "pause": job.pause.as_ref().map(pause_object),

@@ -21,6 +21,7 @@ mod expiry;
 mod failures;
 mod fleet;
 mod history;
+mod losses;
 mod misses;
 mod obstacles;
 mod outages;

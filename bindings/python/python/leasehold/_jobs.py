@@ -47,12 +47,17 @@ class JobRecord:
     last_run: JobRun
     last_success: JobRun | None
     healthy: bool
-    """The verdict of `leasehold jobs --check`: neither `failed`, `overdue` nor `missed`."""
+    """The verdict of `leasehold jobs --check`: neither failed, overdue, missed nor unconfirmed."""
     missed: bool
     """Whether a run has noticed missed occurrences in the last 15 minutes."""
     last_miss: JobMiss | None
     last_failure: JobRun | None
     """The last run that failed, was terminated or crashed, even if the job has recovered since."""
+    unconfirmed: bool
+    """Whether the store may have lost a run or a resume, in a crash or a failover.
+
+    Read the hosts' logs before you run the job by hand.
+    """
 
 
 @dataclass(frozen=True)

@@ -184,6 +184,7 @@ impl Found {
         (is_expected || !self.jobs.is_empty())
             && self.missing.is_empty()
             && self.damaged.is_empty()
+            && self.paused.iter().all(|it| !it.1.unconfirmed)
             && self.jobs.iter().all(JobRecord::is_healthy)
     }
 
@@ -191,6 +192,10 @@ impl Found {
         let mut text = String::new();
         if !self.jobs.is_empty() {
             text = listing(&self.jobs, is_verbose);
+        }
+        for job in &self.jobs {
+            let line = |why| format!("{}: unconfirmed: {why}\n", word(&job.name));
+            text.extend(records::unconfirmed(job).map(line));
         }
         for (name, pause) in &self.paused {
             text += &format!("{}: no record in {store}\n", word(name));

@@ -22,6 +22,7 @@ mod home;
 mod invisible;
 mod late;
 mod logins;
+mod losses;
 mod manual;
 mod mistakes;
 mod namespaces;

@@ -113,7 +113,7 @@ impl Marker {
     }
 
     /// Ignores unknown fields, and takes an unknown kind as final.
-    fn of(holder: &Holder) -> Option<Self> {
+    fn of(holder: &Holder, lost_before: Option<Duration>) -> Option<Self> {
         let owner = holder.owner()?;
         let label = owner.label();
         let fields: Vec<_> = label.strip_prefix(MARKER_VERSION)?.split(',').collect();
@@ -125,7 +125,8 @@ impl Marker {
         let user = wire::field(&fields, "user=");
         let pause = (seconds("first=").zip(seconds("occurrence=")))
             .filter(|_| fields.contains(&"pause"))
-            .map(|(first, last)| JobPause::new(first, last, user, &owner));
+            .map(|(first, last)| JobPause::new(first, last, user, &owner))
+            .map(|it| it.set_at(seconds("started=").unwrap_or_default(), lost_before));
         let paused_schedule =
             wire::field(&fields, "schedule=").map(|it| ScheduleId::new(&it.replace(';', ",")));
         Some(Self {
@@ -185,7 +186,7 @@ impl Markers {
 
     pub(super) async fn read_with_owners(&self) -> Result<Vec<(Owner, Marker)>> {
         let status = self.writer.read().await.map_err(|it| self.error(it))?;
-        let parse = |holder: &Holder| holder.owner().zip(Marker::of(holder));
+        let parse = |holder: &Holder| holder.owner().zip(Marker::of(holder, status.lost_before));
         let markers = status.holders.iter().filter_map(parse);
         Ok(markers.filter(|it| it.1.period == self.period).collect())
     }
@@ -365,7 +366,7 @@ impl OwnMarker {
     async fn prune(&self) -> Result<(), Failure> {
         let mut attempts = Vec::new();
         for holder in self.markers.writer.read().await?.holders {
-            if let (Some(marker), Some(owner)) = (Marker::of(&holder), holder.owner())
+            if let (Some(marker), Some(owner)) = (Marker::of(&holder, None), holder.owner())
                 && holder.kind == HolderKind::Kept
                 && (marker.period, marker.is_final) == (self.marker.period, false)
                 && (marker.period.is_some() || marker.occurrence == self.marker.occurrence)

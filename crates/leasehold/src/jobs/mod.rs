@@ -16,6 +16,7 @@
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
 //! | And those that run without the lock? | `overlap` |
 //! | Do hung runs or skips keep it from its work? | `stall` |
+//! | What may a crash of the store have removed from a record? | `loss` |
 //! | Which entries does a record keep? | `pruning` |
 //! | What were its last runs? | `history` |
 //! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
@@ -61,6 +62,7 @@ mod holder;
 mod job;
 #[cfg(feature = "cron")]
 mod late;
+mod loss;
 mod manual;
 mod markers;
 #[cfg(feature = "cron")]

@@ -59,7 +59,8 @@ impl<'a> Entries<'a> {
 
     /// Also those that have ended.
     pub(super) fn pauses(&self) -> impl Iterator<Item = JobPause> {
-        self.notes.iter().filter_map(Stored::pause)
+        (self.notes.iter())
+            .filter_map(|it| Some(it.pause()?.set_at(it.entry.plan.start, self.lost_before)))
     }
 
     /// Until when pauses postpone the run that is due after `call`; zero if they do not.

@@ -12,6 +12,9 @@ pub struct JobPause {
     pub until: SystemTime,
     /// Who set it, as `user@host` or only the host: untrusted text.
     pub by: String,
+    /// Whether it was set before a crash or a failover of the store, which may have lost a resume.
+    /// It is in effect all the same.
+    pub unconfirmed: bool,
     /// An occurrence before this time had started or was overdue when the pause was set.
     pub(super) first: SystemTime,
 }
@@ -26,8 +29,15 @@ impl JobPause {
                 Some(user) => format!("{user}@{host}"),
                 None => host,
             },
+            unconfirmed: false,
             first: UNIX_EPOCH + first,
         }
+    }
+
+    /// The same if it was set at `time`, in a store that may have lost writes before `lost_before`.
+    pub(super) fn set_at(mut self, time: Duration, lost_before: Option<Duration>) -> Self {
+        self.unconfirmed = Some(time) < lost_before;
+        self
     }
 
     /// The pause that is in effect `now`. Concurrent commands can leave several, and all apply.

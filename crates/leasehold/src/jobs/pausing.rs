@@ -238,6 +238,13 @@ impl Snapshot {
         ))
     }
 
+    /// A change confirms a pause by being later than the store's loss. The store rounds that time up,
+    /// and each reader converts it to its own clock, so a change just after a restart needs a margin.
+    fn time_of_change(&self) -> SystemTime {
+        let lost_before = self.entries.lost_before.unwrap_or_default();
+        (self.now).max(UNIX_EPOCH + Duration::from_secs(lost_before.as_secs() + 2))
+    }
+
     async fn replace(
         &self,
         first: SystemTime,
@@ -249,7 +256,8 @@ impl Snapshot {
             .filter(|it| it.is_alphanumeric() || "._-".contains(*it));
         let user = Some(String::from_iter(user.take(MAX_USER_CHARS))).filter(|it| !it.is_empty());
         let next = self.cron.as_ref().and_then(|it| it.next_after(until).ok());
-        let [start, first, last] = [self.now, first, until].map(|it| span(UNIX_EPOCH, it));
+        let set_at = self.time_of_change();
+        let [start, first, last] = [set_at, first, until].map(|it| span(UNIX_EPOCH, it));
         let label = Marker::pause_label([start, first, last], user.as_deref(), self.cron.as_ref());
         // Until then, it tells a monitor why a job without a record has not run yet.
         let retention = next.map_or(Ttl::MAX_HOLD, |it| span(self.now, it.deadline) + MAX_SKEW);
@@ -260,7 +268,7 @@ impl Snapshot {
             .replace(&label, retention, &replaced)
             .await?;
         let pause = JobPause::new(first, last, user.as_deref(), &owner);
-        let plan = Plan::new(self.now, span(self.now, next.map_or(until, |it| it.at)));
+        let plan = Plan::new(set_at, span(set_at, next.map_or(until, |it| it.at)));
         let note = Entry {
             user,
             ..Entry::new(

@@ -70,6 +70,9 @@ pub struct JobRecord {
     /// Whether two crontab lines with different commands have shared this name for over an hour, so
     /// that each occurrence runs only one of them.
     pub command_conflict: bool,
+    /// Before when the store may have lost writes, if the next run was due earlier, or an earlier run
+    /// has no result. The job may then have run, even if it seems overdue or crashed.
+    pub unconfirmed_before: Option<SystemTime>,
     /// Two schedules have been in use for over an hour.
     has_lasting_conflict: bool,
     /// How late the job was at the end of its longest recent miss.
@@ -131,11 +134,12 @@ pub enum JobOutcome {
 }
 
 impl JobRecord {
-    /// The verdict of `leasehold jobs --check`: the job has not [failed](Self::has_failed), is not
-    /// [overdue](Self::is_overdue), and has no [recent miss](Self::has_missed).
+    /// The verdict of `leasehold jobs --check`: the job has not [failed](Self::has_failed), is neither
+    /// [overdue](Self::is_overdue) nor [unconfirmed](Self::is_unconfirmed), and has no
+    /// [recent miss](Self::has_missed).
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        !self.has_failed() && !self.is_overdue() && !self.has_missed()
+        !self.has_failed() && !self.is_overdue() && !self.has_missed() && !self.is_unconfirmed()
     }
 
     /// Whether the latest run that is over did not succeed. A retry clears this only by succeeding.
@@ -213,6 +217,7 @@ pub(super) struct Entries<'a> {
     name: &'a str,
     pub(super) all: Vec<Stored<'a>>,
     pub(super) notes: Vec<Stored<'a>>,
+    pub(super) lost_before: Option<Duration>,
 }
 
 pub(super) struct Stored<'a> {
@@ -254,6 +259,7 @@ impl<'a> Entries<'a> {
             name: &status.name,
             all,
             notes,
+            lost_before: status.lost_before,
         }
     }
 
@@ -300,6 +306,7 @@ impl<'a> Entries<'a> {
                 .filter(|_| plan.cron.is_some()),
             conflicting_schedules: self.conflicts(scheduled, now),
             command_conflict: self.has_command_conflict(now),
+            unconfirmed_before: self.unconfirmed_before(next, finished, now),
             has_lasting_conflict: self.has_lasting_conflict(now),
             recent_gap: gap.map(|it| it.1),
             tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),

@@ -225,7 +225,8 @@ impl Review {
         let (mut count, mut first, mut last) = (0, None, at);
         while at < self.occurrence.at && count < MAX_MISSES {
             let is_paused = pauses.iter().any(|it| it.excuses(at));
-            if !is_paused && self.markers.iter().all(|it| it.occurrence != at) {
+            let may_have_run = entries.may_have_lost(span(UNIX_EPOCH, at));
+            if !is_paused && !may_have_run && self.markers.iter().all(|it| it.occurrence != at) {
                 (count, first, last) = (count + 1, first.or(Some(at)), at);
             }
             at = self.cron.time_after(at).ok()?;

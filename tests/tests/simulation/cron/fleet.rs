@@ -41,6 +41,7 @@ pub(super) struct Fleet {
     store: Store,
     origin: (Instant, SystemTime),
     processes: AtomicU64,
+    lost_before: Mutex<Option<Duration>>,
 }
 
 /// A new process on a new machine.
@@ -55,6 +56,7 @@ struct Faults {
     /// The process lives on when no requests are left.
     is_outage: AtomicBool,
     hides_ages: AtomicBool,
+    lost_before: Option<Duration>,
     /// `None` until a test asks for it.
     trace: Mutex<Option<Vec<(Instant, String)>>>,
 }
@@ -70,7 +72,13 @@ impl Fleet {
             store,
             origin: (Instant::now(), start),
             processes: AtomicU64::new(0),
+            lost_before: Mutex::default(),
         }
+    }
+
+    /// Processes that start from now on read that the store may have lost what was written so far.
+    pub(super) fn report_loss(&self) {
+        *self.lost_before.lock().unwrap() = self.now().duration_since(UNIX_EPOCH).ok();
     }
 
     pub(super) fn now(&self) -> SystemTime {
@@ -94,6 +102,7 @@ impl Fleet {
             requests_left: AtomicI64::new(i64::MAX),
             is_outage: AtomicBool::new(false),
             hides_ages: AtomicBool::new(false),
+            lost_before: *self.lost_before.lock().unwrap(),
             trace: Mutex::default(),
         });
         let (builder, left) = (
@@ -259,7 +268,7 @@ impl<B: Backend> Backend for Mortal<B> {
                     holder.held_for = None;
                 }
             }
-            Ok(status)
+            Ok(status.with_lost_before(self.2.lost_before))
         })
     }
 

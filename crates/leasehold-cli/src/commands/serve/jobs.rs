@@ -23,7 +23,7 @@ const OUTCOMES: [JobOutcome; 6] = [
 /// A name, its help text, and its value if that is known.
 type Gauge = (&'static str, &'static str, fn(&JobRecord) -> Option<f64>);
 
-const GAUGES: [Gauge; 15] = [
+const GAUGES: [Gauge; 16] = [
     (
         "job_period_seconds",
         "The job's period, or the time from a cron job's last start to its next occurrence",
@@ -51,6 +51,11 @@ const GAUGES: [Gauge; 15] = [
         "job_missed",
         "Whether a run has noticed missed occurrences in the last 15 minutes",
         |job| Some(job.has_missed().into()),
+    ),
+    (
+        "job_unconfirmed",
+        "Whether the store may have lost a run or a resume in a crash or a failover",
+        |job| Some(job.is_unconfirmed().into()),
     ),
     (
         "job_last_miss_occurrences",

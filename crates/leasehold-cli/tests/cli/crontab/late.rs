@@ -8,7 +8,7 @@ use leasehold_testkit::{
 use super::{ask, command, deploy, due_now, job, minutes_ago, seconds, write};
 use crate::kit::{Running, Store, finish, wait_until};
 
-fn run_by_hand(store: &Store, name: &str, schedule: &str) {
+pub(super) fn run_by_hand(store: &Store, name: &str, schedule: &str) {
     let mut run = store.command(["run", name, "--cron", schedule]);
     let said = finish(run.args(["--timezone", "UTC", "--now", "--", "true"]));
     assert_eq!(said.code(), 0, "{said:?}");
@@ -22,12 +22,24 @@ fn add_record(store: &Store, name: &str, schedule: &str) {
     }
 }
 
-/// The same, for a run an hour ago. Readers date it by the time that its entries have left.
+/// The same, for a run an hour ago.
 pub(super) fn add_history(server: &RedisServer, store: &Store, name: &str, schedule: &str) {
+    add_old_run(server, store, name, schedule, 1);
+}
+
+/// The same, so many `hours` ago. Readers date a run by the time that its entries have left.
+pub(super) fn add_old_run(
+    server: &RedisServer,
+    store: &Store,
+    name: &str,
+    schedule: &str,
+    hours: i64,
+) {
+    let shift = (-hours * 3_600_000).to_string();
     add_record(store, name, schedule);
     let key = server.cli(&["KEYS", &format!("*~held:leasehold-job.{name}")]);
     for entry in server.cli(&["ZRANGE", key.trim(), "0", "-1"]).lines() {
-        server.cli(&["ZINCRBY", key.trim(), "-3600000", entry]);
+        server.cli(&["ZINCRBY", key.trim(), &shift, entry]);
     }
 }
 

@@ -143,6 +143,19 @@ fn a_long_run_of_a_paused_job_is_not_hung() {
 
 #[test]
 #[ignore = "deep: needs promtool"]
+fn an_unconfirmed_job_is_not_reported_as_overdue() {
+    for (unconfirmed, expected) in [(0, "JobOverdue"), (1, "JobUnconfirmed")] {
+        let metrics = format!(
+            "leasehold_store_answers 1\n\
+             leasehold_job_overdue{{name='billing'}} 1\n\
+             leasehold_job_unconfirmed{{name='billing'}} {unconfirmed}"
+        );
+        assert_alerts(&metrics, &[expected]);
+    }
+}
+
+#[test]
+#[ignore = "deep: needs promtool"]
 fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
     let store = Store::new();
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -15,7 +15,7 @@ panelRow.id = 'job-panel';
 panelRow.insertCell().colSpan = by('jobs').closest('table').tHead.rows[0].cells.length;
 
 /** @param {Record<string, any>} job */
-const isUnhealthy = job => job.failed || job.overdue || job.missed;
+const isUnhealthy = job => job.failed || job.overdue || job.missed || job.unconfirmed;
 
 async function pollJobs() {
   try {
@@ -107,6 +107,7 @@ function factsOf(job) {
   const where = run => `on ${hostOf(run)}` + (run.duration_ms === null ? '' : `, for ${durationOf(run)}`);
   const {last_run: run, last_success: success, last_failure: failure} = job;
   return [
+    ...job.unconfirmed ? [['Unconfirmed', job.hint]] : [],
     ['Last run', [job.summary, when(run.started_at), where(run)]],
     ['Last success', success ? [when(success.started_at), where(success)] : 'none on record'],
     ['Last failure', failure ? [outcomeOf(failure), when(failure.started_at), where(failure)] : 'none on record'],
@@ -135,7 +136,7 @@ const durationOf = ({duration_ms: took}) => took === null ? 'unknown' : took < 1
 const scheduleOf = job => job.cron === null ? `every ${span(job.period_ms)}` : job.cron || 'cron';
 
 /** @param {Record<string, any>} pause */
-const pauseOf = pause => `paused until ${clock(pause.until)} by ${pause.by}`;
+const pauseOf = pause => `paused until ${clock(pause.until)} by ${pause.by}` + (pause.unconfirmed ? ' (unconfirmed)' : '');
 
 /** The lines that say why a job does not run. @param {Record<string, any>} job */
 function skipsOf({pause, last_skip: skip}) {

@@ -9,10 +9,13 @@ import java.util.Optional;
  *
  * @param name the job's name
  * @param period its period; for a cron job, the time from the last start to the next occurrence
- * @param healthy the verdict of {@code leasehold jobs --check}: neither failed, overdue nor missed
+ * @param healthy the verdict of {@code leasehold jobs --check}: neither failed, overdue, missed nor
+ *     unconfirmed
  * @param failed whether the last run that is over did not succeed
  * @param overdue whether the next run is later than its allowance
  * @param missed whether a run has noticed missed occurrences in the last 15 minutes
+ * @param unconfirmed whether the store may have lost a run or a resume, in a crash or a failover;
+ *     read the hosts' logs before you run the job by hand
  * @param dueAt when the next run is due
  * @param lastRun the latest run, which may still be running
  * @param lastSuccess the latest run that succeeded
@@ -26,6 +29,7 @@ public record JobRecord(
     boolean failed,
     boolean overdue,
     boolean missed,
+    boolean unconfirmed,
     Instant dueAt,
     JobRun lastRun,
     Optional<JobRun> lastSuccess,
@@ -38,6 +42,7 @@ public record JobRecord(
         json.get("failed").isTrue(),
         json.get("overdue").isTrue(),
         json.get("missed").isTrue(),
+        json.get("unconfirmed").isTrue(),
         json.get("dueAt").instant(),
         JobRun.of(json.get("lastRun")),
         json.get("lastSuccess").optional(JobRun::of),

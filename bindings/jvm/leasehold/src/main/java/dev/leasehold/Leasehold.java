@@ -131,7 +131,7 @@ public final class Leasehold implements AutoCloseable {
 
   /**
    * Returns the verdict of {@code leasehold jobs --check NAME}: whether the job has a record, has
-   * not failed, is not overdue, and has no recent miss.
+   * not failed, is neither overdue nor unconfirmed, and has no recent miss.
    */
   public boolean isJobHealthy(String name) throws InterruptedException {
     return connection.report(Json::isTrue, "isJobHealthy", name).await();
