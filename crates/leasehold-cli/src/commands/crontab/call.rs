@@ -16,7 +16,7 @@ use rustix::fs::{Access, access};
 use super::{
     exec::{self, EXEC},
     file::{Crontab, Job, has_option},
-    home,
+    home, late,
     notice::{Listener, Notifier},
 };
 use crate::{
@@ -26,7 +26,8 @@ use crate::{
     os,
     output::{self, Level, Reporter},
     signals::{CANCEL, Signals},
-    time, wait,
+    time,
+    wait::{self, Ended},
 };
 
 /// How a call ends that was cancelled before its command started, and no other call.
@@ -137,7 +138,13 @@ pub(super) async fn run(
         && next_minute(time::now()) < occurrence.deadline
     {
         let deadline = cron.local_time(occurrence.deadline);
-        problem.message += &format!("; a late start may follow until {deadline}");
+        let announcement = format!("; a late start may follow until {deadline}");
+        let question = Box::pin(late::may_follow(&run, cron, occurrence.at, global));
+        if is_outage {
+            problem.message += &format!("{announcement}, unless the store has lost data");
+        } else if let Ended::Done(Ok(true)) = wait::unless_signalled(&mut signals, question).await {
+            problem.message += &announcement;
+        }
     }
     Err(problem)
 }

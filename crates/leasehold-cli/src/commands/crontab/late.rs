@@ -1,13 +1,13 @@
 //! Finds the occurrences that may start after their own minute, over one connection.
 
-use std::process::Command;
+use std::{process::Command, time::SystemTime};
 
 use futures_util::StreamExt;
-use leasehold::ErrorKind;
+use leasehold::{Cron, ErrorKind};
 
 use super::file::{Job, Options};
 use crate::{
-    cli::Global,
+    cli::{Global, Run},
     concurrent::in_order,
     exit::{Exit, Problem},
     output::{self, Level, Reporter},
@@ -20,6 +20,21 @@ pub(super) const DUE: u8 = b'1';
 /// Completes `command` to the question about `jobs`.
 pub(super) fn prepare<'a>(command: &mut Command, jobs: impl Iterator<Item = &'a Job>) {
     command.args(jobs.map(|it| serde_json::json!(it.arguments).to_string()));
+}
+
+/// Whether the store would let the `occurrence` of `run` start late, once nothing blocks it.
+pub(super) async fn may_follow(
+    run: &Run,
+    cron: Cron,
+    occurrence: SystemTime,
+    global: &Global,
+) -> Result<bool, Problem> {
+    let client = Store::find(global)?.connect().await?;
+    let retries = run.schedule.retry_failed;
+    let job = client.lock(&run.name).cron(cron).with_retry_failed(retries);
+    let record = client.job(&run.name).await?;
+    let is_unconfirmed = Some(occurrence) < record.and_then(|it| it.unconfirmed_before);
+    Ok((retries || !is_unconfirmed) && job.is_due().await?)
 }
 
 /// A failure is only logged: the calls in an occurrence's own minute report what is wrong.

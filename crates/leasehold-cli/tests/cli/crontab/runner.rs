@@ -122,7 +122,8 @@ fn the_first_call_waits_for_an_obstacle_and_delays_no_other_job() {
     wait_until("one has run and one has given up", || {
         runner.stdout() == "free\n" && runner.stderr().contains("blocked")
     });
-    assert!(runner.stderr().contains("a late start may follow until"));
+    // A line that has never run never starts late.
+    assert!(!runner.stderr().contains("late start"));
     store.ask(["release", lease.trim()]);
     let said = runner.end();
     assert_eq!(
