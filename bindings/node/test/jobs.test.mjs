@@ -28,7 +28,10 @@ test('a failure and its retry are recorded only on request', async (locks) => {
 test('a record has its verdicts and the allowance for a late run', unixOnly, async (locks) => {
   await locks.oncePer('job', '1h', { record: true, overdueAfter: '2h' }).run(() => {})
   const [{ healthy, overdue, missed, unconfirmed, lastMiss, lastRun }] = await locks.jobs()
-  assert.deepEqual([healthy, overdue, missed, unconfirmed, lastMiss], [true, false, false, false, null])
+  assert.deepEqual(
+    [healthy, overdue, missed, unconfirmed, lastMiss],
+    [true, false, false, false, null],
+  )
   assert.deepEqual([await locks.isJobHealthy('job'), await locks.isJobHealthy('jo')], [true, false])
   assert.equal(lastRun.outcome, 'succeeded')
   const store = [

@@ -37,6 +37,7 @@ class JobsTest extends Fixture {
     assertThat(record.lastFailure()).isEmpty();
     assertThat(record.healthy()).isTrue();
     assertThat(record.missed()).isFalse();
+    assertThat(record.unconfirmed()).isFalse();
     assertThat(record.lastRun().fencingToken()).isEqualTo(token);
     assertThat(record.lastRun().pid()).isEqualTo(ProcessHandle.current().pid());
     assertThat(record.lastRun().startedAt())
