@@ -121,7 +121,11 @@ fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
         set.tell_all(&["SENTINEL", "SET", "main", name, millis]);
     }
     fail_over_ten_times(&set.url(), || {
+        let former = set.primary();
         set.kill_primary();
+        // Sentinel would correct a replica's restored setting only after its failover-timeout.
+        let port = set.server(set.primary()).address().port().to_string();
+        set.server(former).cli(&["REPLICAOF", "127.0.0.1", &port]);
         set.wait_until_whole();
     });
 }
