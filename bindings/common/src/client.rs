@@ -152,6 +152,7 @@ impl Client {
                 // Lets the client's event task, which runs on this thread, notify the guard.
                 tokio::task::yield_now().await;
             }
+            client.reopen_period(&name).await?;
             Ok(Output::Nothing)
         })
     }

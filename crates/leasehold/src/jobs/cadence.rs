@@ -55,8 +55,13 @@ impl Cadence {
         now: SystemTime,
         lost_before: SystemTime,
     ) -> bool {
-        let last = runs(markers).map(|it| it.occurrence).max();
-        last.is_some_and(|it| it + self.period < lost_before && now < self.expiry(it))
+        runs(markers)
+            .max_by_key(|it| it.occurrence)
+            .is_some_and(|last| {
+                // After a run that was early, the next is likely to be as early.
+                let expected = last.occurrence.min(last.started) + self.period;
+                expected < lost_before && now < self.expiry(last.occurrence)
+            })
     }
 }
 

@@ -15,7 +15,7 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, Label, Name, Owner, Ttl,
+    FencingToken, Holder, HolderKind, Instant, Label, Name, Owner, Ttl,
     run::{MarkerAction, Run},
 };
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     backend::{CallContext, Failure},
+    client::Client,
     driver::{Shared, caller::Caller, millis, observer::Observer},
     error::{Error, ErrorKind, Result},
 };
@@ -160,6 +161,8 @@ pub(crate) struct OwnMarker {
     marker: Marker,
     owner: Owner,
     retention: Duration,
+    /// When the retention ends, also for a final marker that is written later.
+    expiry: Instant,
     /// No final marker is on the way.
     finalized: CancellationToken,
 }
@@ -221,7 +224,7 @@ impl Markers {
         until: SystemTime,
         (run, flush): (&Arc<RunChannel>, &Flush),
     ) -> Arc<OwnMarker> {
-        let retention = span(self.writer.shared.clock.wall(), until);
+        let retention = span(self.writer.shared.clock.wall(), until).min(Ttl::MAX_HOLD);
         let marker = Marker {
             period: self.period,
             ..marker
@@ -230,7 +233,8 @@ impl Markers {
             markers: self.clone(),
             owner: self.writer.owner(&marker.label()),
             marker,
-            retention: retention.min(Ttl::MAX_HOLD),
+            retention,
+            expiry: self.writer.shared.clock.now().after(retention),
             finalized: CancellationToken::new(),
         });
         let task = Arc::clone(&own);
@@ -245,7 +249,7 @@ impl Markers {
         let error = self.writer.shared.error(failure).with_lock_name(name);
         match error.kind() {
             ErrorKind::Denied => error.with_hint(format!(
-                "a cron job notes its runs under the lock {name}: allow this client to use it"
+                "a job notes its runs under the lock {name}: allow this client to use it"
             )),
             ErrorKind::Busy => error.with_hint("a job needs this name: free it"),
             _ => error,
@@ -349,7 +353,8 @@ impl OwnMarker {
                     ..self.marker.clone()
                 };
                 let owner = writer.owner(&marker.label());
-                writer.retry(|| writer.store(&owner, self.retention)).await;
+                let left = self.expiry - writer.shared.clock.now();
+                writer.retry(|| writer.store(&owner, left)).await;
             }
             self.finalized.cancel();
         };
@@ -378,6 +383,28 @@ impl OwnMarker {
         attempts.sort_by_key(|it| it.0);
         let owners: Vec<_> = attempts.iter().skip(1).map(|it| &it.1).collect();
         self.markers.writer.remove(&owners).await
+    }
+}
+
+impl Client {
+    /// Removes the markers of the periods of the job `name`, so that a test can run it again.
+    ///
+    /// # Errors
+    ///
+    /// As [`force_release`](Self::force_release).
+    ///
+    /// # Cancel safety
+    ///
+    /// Not safe: some of them may be gone. Call it again.
+    #[doc(hidden)]
+    pub async fn reopen_period(&self, name: &str) -> Result<()> {
+        let markers = wire::companion(MARKER_PREFIX, &Name::new(name)?)?;
+        for holder in self.inspect(markers.as_str()).await?.holders {
+            if Marker::of(&holder, None).is_some_and(|it| it.period.is_some()) {
+                self.force_release(markers.as_str(), &holder.value).await?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -133,7 +133,7 @@ impl Call<'_> {
         let (run, flush) = job.new_run(false);
         let marker = Marker::new(&caller, due, !job.retry_failed);
         let own = (self.markers()?).prepare(&caller, marker, cadence.expiry(due), (&run, &flush));
-        let (others, lost_before) = unless_denied(own.write(false).await)?;
+        let (others, lost_before) = unless_denied(self.write_marker(&own, &caller).await)?;
         let now = clock.wall();
         let is_forgotten = |it| !job.retry_failed && cadence.may_be_forgotten(&others, now, it);
         let refusal = if cadence.due(&others, now, clock.now() - began).is_none() {
@@ -149,6 +149,28 @@ impl Call<'_> {
         let _ = own.cancel().await;
         let _ = release::release(&caller).await;
         refusal
+    }
+
+    /// Keeps trying for one TTL, because the other hosts have skipped the period for this call.
+    async fn write_marker(
+        &self,
+        own: &OwnMarker,
+        caller: &Caller,
+    ) -> Result<(Vec<Marker>, Option<SystemTime>)> {
+        let clock = self.job.terms.client.clock();
+        let give_up = clock.now().after(self.job.lock_spec()?.ttl.get());
+        let is_outage =
+            |it: &Error| matches!(it.kind(), ErrorKind::Unavailable | ErrorKind::Ambiguous);
+        loop {
+            let written = own.write(false).await;
+            if !written.as_ref().is_err_and(is_outage) || clock.now() >= give_up {
+                return written;
+            }
+            clock.sleep_until(clock.now().after(self.poll())).await;
+            if caller.apply(Event::Check).is_err() {
+                return written;
+            }
+        }
     }
 
     /// A scheduled run has a `claim`: its minimum hold and its marker.

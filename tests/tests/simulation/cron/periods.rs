@@ -69,6 +69,33 @@ async fn hosts_whose_clocks_are_hours_apart_neither_lose_nor_repeat_a_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_run_with_retries_on_a_clock_that_is_ahead_costs_no_period() {
+    let fleet = Fleet::new(false, new_year());
+    let ahead = fleet.process(fleet.now() + HOUR).client;
+    let run = start(&hourly(&ahead).with_retry_failed(true), false).await;
+    sleep(MINUTE * 40).await;
+    let run = run.unwrap().unwrap();
+    run.finish(JobEnding::Succeeded).await.unwrap();
+    assert!(call(&hourly(&fleet.at(HOUR).await)).await.is_some());
+}
+
+/// Other hosts skip the period as soon as this one has the lock.
+#[tokio::test(start_paused = true)]
+async fn a_short_outage_at_the_marker_costs_no_period() {
+    let fleet = Fleet::new(false, new_year());
+    // It reads the markers, takes the lock, and then writes and reads at once.
+    for (hour, requests) in [(0, 3), (1, 4)] {
+        fleet.at(HOUR * hour).await;
+        let host = fleet.process(fleet.now());
+        let job = hourly(&host.client);
+        let outage = host.disconnect_after(requests, SECOND * 8);
+        let ((), ran) = tokio::join!(biased; outage, call(&job));
+        assert!(ran.is_some(), "{requests}");
+        assert_eq!(call(&hourly(&fleet.client())).await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_force_release_reopens_no_period_but_lets_another_schedule_run() {
     for fleet in fleets() {
         let daily = |client: Client| client.lock("job").once_per(DAY).with_record(true);

@@ -31,7 +31,8 @@ pub(super) fn miss_and_fail(store: &Store) -> SystemTime {
         "-c",
         "exit 3",
     ];
-    assert_eq!(store.ask(run).code(), 3);
+    let said = store.ask(run);
+    assert_eq!((said.code(), &*said.stderr), (3, ""));
     UNIX_EPOCH + due
 }
 

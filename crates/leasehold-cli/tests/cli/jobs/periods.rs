@@ -12,19 +12,26 @@ fn a_crash_of_redis_repeats_no_period_that_was_due_before_it() {
     let mut server = RedisServer::start_with(&["--appendonly", "no", "--save", ""]);
     let store = &Store::at(&server.url());
     let now = UNIX_EPOCH.elapsed().unwrap();
-    // The markers of runs whose next periods were due a minute ago, and are due in ten.
-    for (job, minutes_ago) in [("due", 61), ("retried", 61), ("later", 50)] {
-        let due = (now - Duration::from_mins(minutes_ago)).as_millis();
-        let label = format!("run1,final,due={due},period=3600000,token=1");
-        let lifetime = Duration::from_mins(90 - minutes_ago);
+    // How many minutes ago each job's last run was due, and started.
+    let jobs = [
+        ("due", 61, 61),
+        ("early", 41, 61),
+        ("retried", 61, 61),
+        ("later", 50, 50),
+    ];
+    for (job, due, started) in jobs {
+        let lifetime = Duration::from_mins(90 - due);
+        let [due, started] = [due, started].map(|it| now - Duration::from_mins(it));
+        let (due, started) = (due.as_millis(), started.as_secs());
+        let label = format!("run1,final,due={due},period=3600000,token=1,started={started}");
         plant(store, &format!("leasehold-run.{job}"), &label, lifetime);
     }
     server.cli(&["SAVE"]);
     let call = |job: &str| store.ask(format!("run {job} --once-per 1h -- echo").split(' '));
-    assert_eq!(call("due").stdout, "\n");
+    assert_eq!(call("due").stdout + &call("early").stdout, "\n\n");
     server.restart(Data::Kept);
-    for _ in 0..2 {
-        let said = call("due");
+    for job in ["due", "due", "early"] {
+        let said = call(job);
         assert!(
             said.code() == 124 && said.stderr.contains("unconfirmed"),
             "{said:?}"
