@@ -131,6 +131,9 @@ impl Grant {
 
     /// The lease that a release has handed to a waiter for `ttl`, as a read finds it. It counts from
     /// the waiter's first attempt, because the release may have been drafted before any later one.
+    ///
+    /// The waiter may start on it without a write. So a store must not answer this in a grace period,
+    /// or if a read can show a write that a synchronous replica has not acknowledged.
     #[must_use]
     pub fn found(token: FencingToken, ttl: Ttl) -> Self {
         Self {

@@ -32,8 +32,8 @@ pub struct Lifecycle {
     token: FencingToken,
     lease: Lease,
     inbox: Inbox,
-    /// The store has reconnected during the wait. A grant that is pushed now may come from a server
-    /// that has been replaced, and be unknown to its successor.
+    /// The waiter has heard of a reconnect or a loss. So a grant that is pushed to it, before or after
+    /// that, may be over already, or come from a server that has been replaced.
     doubts_grants: bool,
     /// The client is shutting down: whatever is held from now on is given up.
     is_closing: bool,
@@ -329,9 +329,11 @@ impl Lifecycle {
                 let seq = if self.doubts_grants { DOUBTED } else { seq };
                 self.inbox.grant = self.inbox.grant.max(Some((token, seq)));
             }
+            (Phase::Acquiring(_), Notification::Retry) => self.inbox.recheck = true,
             (Phase::Acquiring(_), _) => {
+                self.doubts_grants = true;
                 self.inbox.recheck = true;
-                self.doubts_grants |= notification == Notification::Reconnected;
+                self.inbox.grant = self.inbox.grant.map(|(token, _)| (token, DOUBTED));
             }
             (_, Notification::Granted { token, .. }) if token > self.token => {
                 self.lease.lose(Loss::Taken);

@@ -117,3 +117,21 @@ fn an_extension_from_before_a_reconnect_is_checked() {
     let check = lifecycle.begin_renewal(at(3)).expect("it is due again");
     assert_eq!(check.get().as_secs(), 3597);
 }
+
+#[test]
+fn a_waiter_doubts_a_grant_once_it_has_heard_of_a_loss_or_a_reconnect() {
+    use Notification::{Flushed, Reconnected, Retry, Revoked, SessionLost};
+    let token = FencingToken::MIN;
+    let granted = Notification::Granted { token, seq: 0 };
+    for other in [Retry, Revoked, Reconnected, Flushed, SessionLost] {
+        for order in [[granted, other], [other, granted]] {
+            let mut waiter = Lifecycle::new(*held(Renew::UntilReleased, None).terms());
+            waiter.apply(at(0), Event::Acquire);
+            for notification in order {
+                waiter.apply(at(1), Event::Notified(notification));
+            }
+            let seq = if other == Retry { 0 } else { DOUBTED };
+            assert_eq!(waiter.inbox().grant, Some((token, seq)), "{order:?}");
+        }
+    }
+}

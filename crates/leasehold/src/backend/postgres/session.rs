@@ -207,12 +207,13 @@ impl Session {
                     self.supervise(Query::Unlisten, &mut connection).await
                 }
             };
+            // First, so that no waiter believes a grant of the former server.
+            if outcome.is_ok() && self.executor.incarnation() != incarnation {
+                self.writers = Writers::default();
+                self.listeners.values().for_each(Listener::reconnected);
+            }
             self.hear_buffered(&mut connection);
             if outcome.is_ok() {
-                if self.executor.incarnation() != incarnation {
-                    self.writers = Writers::default();
-                    self.listeners.values().for_each(Listener::reconnected);
-                }
                 self.connection = Some(connection);
                 continue;
             }
