@@ -37,6 +37,10 @@ const REMEMBERED: usize = 32;
 /// After this wait, a round trip is too small a gain to start early for.
 const BRIEF_WAIT: Duration = Duration::from_secs(3);
 
+/// A waiter that needs longer to get a request through does not start early. On a compare-and-swap
+/// store, nearer waiters could defeat its extension for most of the short lease.
+const PROMPT_ANSWER: Duration = Duration::from_millis(250);
+
 /// What the driver is to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums)] // a driver that ignores one would be wrong
@@ -109,6 +113,8 @@ pub struct Acquisition {
     /// The first attempt of this owner, and its latest.
     sent: VecDeque<(u32, Instant)>,
     ticket: Option<u64>,
+    /// Whether every attempt that has queued it was answered promptly; none before the first.
+    is_near: Option<bool>,
     /// The place of a waiter that must poll, and since when it has had it.
     polled_place: Option<(u32, Instant)>,
     /// The owner has made its only attempt.
@@ -150,6 +156,7 @@ impl Acquisition {
             seq: 0,
             sent: VecDeque::new(),
             ticket: None,
+            is_near: None,
             polled_place: None,
             spent: false,
             repeats: 0,
@@ -229,6 +236,7 @@ impl Acquisition {
             Attempt::Granted(grant) => self.judge(now, *grant, asked, dice),
             Attempt::Queued(queued) => {
                 self.ticket = Some(queued.ticket);
+                *self.is_near.get_or_insert(true) &= now - asked < PROMPT_ANSWER;
                 let unmoved = self.polled_place.filter(|it| it.0 == queued.place);
                 self.polled_place = queued
                     .must_poll
@@ -324,8 +332,11 @@ impl Acquisition {
 
     /// Holds or confirms a lease that was handed on. It counts from `sent`, if that is known.
     fn take(&self, now: Instant, grant: Grant, sent: Option<Instant>) -> Next {
-        let is_brief = (self.sent_at(0)).is_some_and(|first| now - first < BRIEF_WAIT);
-        let is_enough = grant.first >= grant.ttl || self.terms.starts_early && is_brief;
+        let waited = self.sent_at(0).map_or(Duration::MAX, |first| now - first);
+        // A push can overtake the first answer.
+        let is_near = self.is_near.unwrap_or(waited < PROMPT_ANSWER);
+        let starts_early = self.terms.starts_early && is_near && waited < BRIEF_WAIT;
+        let is_enough = grant.first >= grant.ttl || starts_early;
         let is_fresh = |sent: &Instant| self.left(now, *sent, grant.first) > grant.first.get() / 2;
         match sent.filter(is_fresh) {
             Some(sent) if self.terms.renews && is_enough => Next::Hold { grant, sent },

@@ -461,7 +461,7 @@ impl ClientBuilder {
                 choice => choice == RuntimeChoice::OwnThread,
             },
             starts_early: match self.runtime {
-                RuntimeChoice::Default => runtime::is_unblocked(&runtime, &attachment.clock),
+                RuntimeChoice::Default => runtime::is_unblockable(&runtime),
                 choice => choice != RuntimeChoice::Caller,
             },
         };

@@ -35,7 +35,9 @@ impl Placement {
     pub(crate) fn runtime(&self, clock: &Clock) -> Option<Handle> {
         match self {
             // Simulated time advances when its runtime is idle, and would not wait for another.
-            Self::Background if !is_simulated(clock) => for_new_store().cloned(),
+            Self::Background if clock.is_system() && !clock::is_tokio_paused() => {
+                for_new_store().cloned()
+            }
             Self::Background | Self::Caller => None,
             Self::Thread(runtime) => Some(runtime.clone()),
         }
@@ -162,13 +164,9 @@ pub(crate) fn is_background(runtime: &Handle) -> bool {
     Threads::get().find(runtime).is_some()
 }
 
-/// Whether no work of the application can delay the timers of `runtime`, as `clock` counts time.
-pub(crate) fn is_unblocked(runtime: &Handle, clock: &Clock) -> bool {
-    is_background(runtime) || is_simulated(clock)
-}
-
-fn is_simulated(clock: &Clock) -> bool {
-    !clock.is_system() || clock::is_tokio_paused()
+/// Whether no work of the application can delay the timers of `runtime`. Paused time waits for it.
+pub(crate) fn is_unblockable(runtime: &Handle) -> bool {
+    is_background(runtime) || clock::is_tokio_paused()
 }
 
 /// The background runtime, if the caller is outside tokio.

@@ -168,6 +168,20 @@ fn any_other_short_lease_is_confirmed() {
 }
 
 #[test]
+fn a_waiter_whose_attempts_are_slow_does_not_start_early() {
+    let confirm = Next::Confirm(fencing(9));
+    let (mut waiter, _) = queued_waiter();
+    waiter.answered(at(1_250), &queued(0, 60_000), 0);
+    waiter.call(at(1_300));
+    waiter.answered(at(1_301), &queued(0, 60_000), 0);
+    assert_eq!(waiter.pushed(at(1_302), fencing(9), 2), confirm);
+    let mut joining = acquisition(true, 600_000, 900_000);
+    joining.call(at(0));
+    std::assert_matches!(joining.pushed(at(249), fencing(9), 0), Next::Hold { .. });
+    assert_eq!(joining.pushed(at(250), fencing(9), 0), confirm);
+}
+
+#[test]
 fn a_call_that_has_not_queued_gets_its_full_ttl() {
     let mut caller = acquisition(true, 600_000, 900_000);
     caller.call(at(0));

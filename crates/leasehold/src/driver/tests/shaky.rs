@@ -354,6 +354,15 @@ impl Backend for Shaky {
     }
 
     /// Only as far as the client can tell: the memory store cannot.
+    fn annotate<'a>(
+        &'a self,
+        cx: &'a CallContext,
+        renewal: &'a Renewal,
+        note: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Renewed, Failure>> {
+        self.memory.annotate(cx, renewal, note)
+    }
+
     fn downgrade<'a>(
         &'a self,
         cx: &'a CallContext,
