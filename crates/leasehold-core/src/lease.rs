@@ -219,6 +219,12 @@ impl Lease {
         self.wanted_ttl(now).max(promised).max(owed)
     }
 
+    /// Whether it is still owed the extension to its TTL.
+    #[must_use]
+    pub const fn is_short(&self) -> bool {
+        self.is_short
+    }
+
     /// The span by which to pace the retries of a renewal for `ttl`.
     #[must_use]
     pub fn pace(&self, ttl: Ttl) -> Duration {

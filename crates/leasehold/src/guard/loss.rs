@@ -100,7 +100,8 @@ impl Guard {
 
     /// Waits until less than `span` of validity is left, because renewals fail or none are made; at
     /// once when the lock is lost. If a hand-off has left less than `span`, this has the lease
-    /// extended at once, and gives the store two seconds for that.
+    /// extended at once, and gives the store two seconds for that. If those pass, the caller learns of
+    /// it with only four to seven seconds left, whatever `span` is.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -46,7 +46,9 @@ fn begin_renewals(shared: &Arc<Shared>, now: Instant, backlog: &mut Backlog) {
             let mut inner = held.lock();
             let limit = inner.lifecycle.lease().renewal_limit(now);
             let ttl = inner.lifecycle.begin_renewal(now);
-            ttl.filter(|_| !inner.is_orphaned).map(|ttl| (ttl, limit))
+            // An orphan's work may go on, and has been promised one TTL.
+            let is_wanted = !inner.is_orphaned || inner.lifecycle.lease().is_short();
+            ttl.filter(|_| is_wanted).map(|ttl| (ttl, limit))
         };
         // A lease under renewal is still to be looked at when its deadline passes.
         shared.schedule.plan(&held);

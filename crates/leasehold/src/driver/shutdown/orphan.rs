@@ -94,9 +94,16 @@ impl Caller {
 /// session would never expire.
 async fn release_later(guard: Caller, _deferred: Deferred, _exit: Option<ExitDelay>) {
     let state = Arc::clone(guard.state());
+    let expired = async {
+        let clock = &guard.driver.shared.clock;
+        // A short lease is still extended.
+        while clock.now() < guard.deadline() {
+            clock.sleep_until(guard.deadline()).await;
+        }
+    };
     tokio::select! { biased;
         () = exit::begun() => {}
-        () = guard.driver.shared.clock.sleep_until(guard.deadline()) => {}
+        () = expired => {}
         () = state.wait_for(|it| (!it.lifecycle.phase().has_guard()).then_some(())) => {}
     }
     drop(guard);

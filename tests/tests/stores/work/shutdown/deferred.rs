@@ -9,6 +9,7 @@ use std::{
 };
 
 use leasehold::{Client, ErrorKind, blocking};
+use leasehold_testkit::conformance::client::waiters;
 use leasehold_tests::work::Api;
 use tokio::{
     runtime::{Handle, Runtime},
@@ -155,4 +156,23 @@ fn a_test_without_a_subscriber_is_told_on_stderr() {
     let count = lines.matches("cancel and await").count();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(count, usize::from(cfg!(debug_assertions)), "{lines}");
+}
+
+#[test]
+fn a_guard_that_is_orphaned_on_its_short_lease_still_gets_its_ttl() {
+    let (waiter, other) = clients();
+    let pool = single_threaded();
+    let _work = single_threaded().block_on(async {
+        let first = other.lock("x").acquire().await.unwrap();
+        let release = async {
+            waiters(&other, "x", 1).await;
+            first.release().await.unwrap();
+        };
+        let work = start_blocking_work(&waiter, "x", pool.handle().clone());
+        tokio::join!(biased; work, release).0
+    });
+    pool.block_on(until("the lease is extended", async || {
+        let status = other.inspect("x").await.unwrap();
+        status.holders[0].remaining > Some(HOUR / 2)
+    }));
 }
