@@ -174,7 +174,7 @@ async fn a_ttl_tolerates_what_the_manual_says() {
             .ok()
     };
     let rows: Vec<[Duration; 4]> = page.lines().filter_map(row).collect();
-    assert_eq!(rows.len(), 4);
+    assert_eq!(rows.len(), 5);
     for [ttl, outage, _outage_of_run, latency] in rows {
         // The table leaves two seconds for reconnecting, which this store does not need.
         let outage = outage + 2 * SECOND;
