@@ -113,6 +113,7 @@ pub struct Grant {
     pub is_found: bool,
     /// The store may have lost writes from before this time, in a crash or a failover. A job that was
     /// due earlier may thus have run without a trace. It counts from 1970 on the caller's wall clock.
+    /// A store may leave it out for a name that is not a job's run marker.
     pub lost_before: Option<Duration>,
 }
 

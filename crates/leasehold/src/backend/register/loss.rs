@@ -1,12 +1,9 @@
 //! Dates what a failover of a SQL database may have lost, for scheduled jobs.
 //!
 //! A promoted standby does not tell when its primary ended, and it may be first used much later. So a
-//! new epoch alone is no loss, or a planned failover would cost the next job that is called late. There
-//! are two kinds of evidence, and the key [`LOST`] keeps the latest time for all other clients:
-//!
-//! - A client has heard from the former primary. Whoever wrote a run marker there heard from it after
-//!   the job was due, and no client hears from it after a planned failover.
-//! - A crontab's runner wants to start a job late, and so has no better time than the first use.
+//! new epoch alone is no loss, or a failover of last night would cost the next job that is called late.
+//! Its first use counts as the failover's time only if a client has just heard from the former primary,
+//! or a crontab's runner wants to start a job late. The key [`LOST`] tells all other clients.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -48,9 +45,8 @@ impl Failover {
     /// How long ago the loss ended, by what this process knows.
     fn since_loss(self, is_late_start: bool) -> Option<Duration> {
         let first_use = self.since_first_use?;
-        let seen = (self.since_former_reply).filter(|it| *it <= first_use + MAX_SILENCE);
-        let assumed = is_late_start.then_some(first_use + CALL_DELAY);
-        seen.into_iter().chain(assumed).min()
+        let is_seen = (self.since_former_reply).is_some_and(|it| it <= first_use + MAX_SILENCE);
+        (is_seen || is_late_start).then_some(first_use + CALL_DELAY)
     }
 }
 
@@ -69,9 +65,7 @@ impl<R: Register> Shared<R> {
             Some((_, None)) => self.fetch(cx, LOST, false).await?,
             listed => listed.and_then(|it| it.1),
         };
-        let stored = since_stored_loss(found.as_ref());
-        let own = self.since_own_loss(false);
-        let lost_before = self.date(stored.into_iter().chain(own).min());
+        let lost_before = self.date(since_stored_loss(found.as_ref()));
         for status in statuses {
             status.lost_before = lost_before;
         }
@@ -106,8 +100,8 @@ impl<R: Register> Shared<R> {
         Err(Failure::contended())
     }
 
-    /// Stores this process's evidence of a new failover, within the grace period. Reclaims go first,
-    /// and the clients take turns, so that few of them have to write.
+    /// Stores this process's evidence of a new failover, before half of what is left of the grace
+    /// period has passed. Reclaims go first, and the clients take turns, so that few have to write.
     pub(super) fn share_loss_soon(self: &Arc<Self>) {
         if self.since_own_loss(false).is_none() {
             return;
@@ -116,11 +110,12 @@ impl<R: Register> Shared<R> {
         if self.reported_base.swap(base, Relaxed) == base {
             return;
         }
+        let now = self.clock.now();
+        let left = self.grace(&[]).map_or(Duration::ZERO, |it| it.end - now);
+        let pause = (left / 2).mul_f64(self.random.bits() as f64 / u64::MAX as f64);
         let shared = Arc::clone(self);
         spawn_on(&self.runtime, async move {
-            let pause = Duration::from_millis(1000 + shared.random.bits() % 1000);
-            let clock = &shared.clock;
-            clock.sleep_until(clock.now().after(pause)).await;
+            shared.clock.sleep_until(now.after(pause)).await;
             if let Err(failure) = shared.share_loss(CallContext::NORMAL).await {
                 tracing::debug!(%failure, "the time of the failover is not stored yet");
                 shared.reported_base.store(0, Relaxed);
@@ -151,11 +146,9 @@ mod tests {
     fn a_loss_needs_a_recent_reply_from_the_former_primary_or_a_late_start() {
         for (first_use, former_reply, is_late_start, expected) in [
             (Some(10), None, false, None),
-            (Some(10), Some(130), false, Some(130)),
+            (Some(10), Some(130), false, Some(15)),
             (Some(10), Some(131), false, None),
             (Some(10), None, true, Some(15)),
-            (Some(10), Some(11), true, Some(11)),
-            (Some(10), Some(60), true, Some(15)),
             (None, Some(1), true, None),
         ] {
             let failover = Failover {

@@ -16,8 +16,7 @@ use super::{
 use crate::backend::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
     Failure, Finding, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies,
-    Request, ScanStep, Status,
-    common::{activity, warnings::is_reserved},
+    Request, ScanStep, Status, common::activity,
 };
 
 impl<R: Register> Backend for RegisterStore<R> {
@@ -80,7 +79,7 @@ impl<R: Register> Backend for RegisterStore<R> {
                 _ => return Err(closed()),
             };
             if let Attempt::Granted(grant) = &mut attempt
-                && is_reserved(request.name.as_str())
+                && request.name.as_str().starts_with("leasehold-run.")
             {
                 let share =
                     |shared: Arc<Shared<R>>, cx| async move { shared.share_loss(&cx).await };

@@ -25,7 +25,7 @@ fn after_a_failover_that_nobody_saw_a_call_runs_but_a_late_start_does_not() {
 
 #[test]
 #[ignore = "deep: it promotes standbys, and waits for a full minute"]
-fn a_planned_failover_loses_no_job_that_falls_due_afterwards() {
+fn a_planned_failover_under_load_loses_no_job_that_falls_due_afterwards() {
     on_each_deployment!(switch_over_before_the_job);
 }
 
@@ -77,7 +77,8 @@ async fn unconfirmed(url: &str) -> Vec<String> {
     jobs.map(|it| it.name).collect()
 }
 
-/// The witness only holds a lock, and has nothing to do with the job.
+/// The witness only holds a lock, and has nothing to do with the job. The second call waits through
+/// the grace period.
 async fn lose_a_run<S: Replicated>(mut servers: S) {
     let (url, due) = (&servers.url(), minute() - 1);
     add_history(url, "billing", due).await;
@@ -87,12 +88,9 @@ async fn lose_a_run<S: Replicated>(mut servers: S) {
     let guard = hold(&witness, "leader").await;
     run(job(&connect_with_defaults(url).await, "billing", due)).await;
     servers.fail_over();
-    until("a monitor is told", async || {
-        unconfirmed(url).await == ["billing"]
-    })
-    .await;
     let host = connect_with_defaults(url).await;
     assert_unconfirmed(job(&host, "billing", due).call().await);
+    assert_eq!(unconfirmed(url).await, ["billing"]);
     guard.release().await.unwrap();
 }
 
@@ -112,19 +110,18 @@ async fn fail_over_unseen<S: Replicated>(mut servers: S) {
     assert_eq!(unconfirmed(url).await, ["line"]);
 }
 
-/// The job's own call is the first use of the new primary, and comes from a witness.
+/// A holder follows the switchover. The job's only call comes seven seconds late.
 async fn switch_over_before_the_job<S: Replicated>(mut servers: S) {
-    let sleep_until = |second: u64| sleep(Duration::from_secs(second).saturating_sub(since_1970()));
     let host = client_of(&mut servers).await;
-    sleep_until(minute() * 60 + 50).await;
-    lock_and_release(&host, "warm-up").await;
+    let guard = hold(&host, "leader").await;
     servers.switch_over().await;
     let due = minute() + 1;
-    sleep_until(due * 60 + 7).await;
+    sleep(Duration::from_secs(due * 60 + 7).saturating_sub(since_1970())).await;
     run(job(&host, "backup", due).with_wait(AT_ONCE)).await;
     let record = host.inspect("leasehold-job.backup").await.unwrap();
     assert!(
         record.lost_before.is_some(),
         "the host has seen the failover"
     );
+    guard.release().await.unwrap();
 }
