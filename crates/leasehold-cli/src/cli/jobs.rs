@@ -142,8 +142,9 @@ pub(crate) struct Jobs {
     /// Only the jobs of this crontab, in its store; --pause also covers lines that have never run
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name_prefix", "forget"])]
     pub(crate) crontab: Option<PathBuf>,
-    /// Exit with 1 if a job failed, was terminated, crashed, is overdue or has just missed an
-    /// occurrence, if a named job has no record and is not paused, or if there is no job to check
+    /// Exit with 1 if a job failed, was terminated, crashed, is overdue, is unconfirmed or has just
+    /// missed an occurrence, if a named job has no record and is not paused, or if there is no job
+    /// to check
     #[arg(long)]
     pub(crate) check: bool,
     /// Also show each job's last twenty runs, and the misses between them

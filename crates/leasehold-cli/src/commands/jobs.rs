@@ -246,7 +246,7 @@ async fn expect_new_schedule(
     let excused = [Some(job.last_run.started_at), job.last_skip, paused_until];
     let changed = line.since(client, remember).await?;
     let since = excused.into_iter().flatten().fold(changed, Ord::max);
-    job.due_at = job.due_at.min(line.cron.next_after(since)?.at);
+    job.expect_by(line.cron.next_after(since)?.at);
     Ok(())
 }
 

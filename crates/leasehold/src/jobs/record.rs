@@ -73,6 +73,7 @@ pub struct JobRecord {
     /// Before when the store may have lost writes, if the next run was due earlier, or an earlier run
     /// has no result. The job may then have run, even if it seems overdue or crashed.
     pub unconfirmed_before: Option<SystemTime>,
+    pub(super) lost_before: Option<SystemTime>,
     /// Two schedules have been in use for over an hour.
     has_lasting_conflict: bool,
     /// How late the job was at the end of its longest recent miss.
@@ -306,7 +307,8 @@ impl<'a> Entries<'a> {
                 .filter(|_| plan.cron.is_some()),
             conflicting_schedules: self.conflicts(scheduled, now),
             command_conflict: self.has_command_conflict(now),
-            unconfirmed_before: self.unconfirmed_before(next, finished, now),
+            unconfirmed_before: self.unconfirmed_before([last_call, last], finished, now),
+            lost_before: self.lost_before.map(|it| UNIX_EPOCH + it),
             has_lasting_conflict: self.has_lasting_conflict(now),
             recent_gap: gap.map(|it| it.1),
             tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),

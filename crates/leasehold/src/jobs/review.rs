@@ -225,7 +225,7 @@ impl Review {
         let (mut count, mut first, mut last) = (0, None, at);
         while at < self.occurrence.at && count < MAX_MISSES {
             let is_paused = pauses.iter().any(|it| it.excuses(at));
-            let may_have_run = entries.may_have_lost(span(UNIX_EPOCH, at));
+            let may_have_run = Some(span(UNIX_EPOCH, at)) < entries.lost_before;
             if !is_paused && !may_have_run && self.markers.iter().all(|it| it.occurrence != at) {
                 (count, first, last) = (count + 1, first.or(Some(at)), at);
             }

@@ -42,9 +42,14 @@ async fn a_job_is_unconfirmed_only_if_it_was_due_before_the_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_with_a_period_is_unconfirmed_until_it_is_run_by_hand() {
-    for fleet in fleets() {
-        let hourly = |client: Client| client.lock("job").once_per(HOUR).with_record(true);
+    for (unaligned, fleet) in both_ways() {
+        let hourly = |client: Client| {
+            let job = client.lock("job").once_per(HOUR);
+            job.unaligned(unaligned).with_record(true)
+        };
         call(&hourly(fleet.client())).await.unwrap();
+        fleet.restart(59).await;
+        assert_eq!(fleet.verdict().await, HEALTHY);
         fleet.restart(61).await;
         assert_eq!(fleet.verdict().await, UNCONFIRMED);
         let run = hourly(fleet.client()).call_now().await.unwrap();
@@ -107,5 +112,20 @@ async fn a_pause_from_before_the_loss_stays_in_effect_and_fails_the_check_until_
         assert_eq!(fleet.verdict().await, HEALTHY);
         let expected = (!resumes).then_some(false);
         assert_eq!(marked().await.map(|it| it.unconfirmed), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_its_end_such_a_pause_excuses_only_the_occurrences_that_a_call_has_skipped() {
+    for (is_called, fleet) in both_ways() {
+        fleet.run_hourly(0).await;
+        let client = fleet.at(MINUTE * 40).await;
+        client.pause_job("job", None, HOUR, "ops").await.unwrap();
+        if is_called {
+            assert_eq!(call(&job(&fleet.at(HOUR).await, "@hourly")).await, None);
+        }
+        fleet.restart(105).await;
+        let expected = if is_called { HEALTHY } else { UNCONFIRMED };
+        assert_eq!(fleet.verdict().await, expected);
     }
 }

@@ -197,7 +197,7 @@ impl Board {
         let answers = known.trouble.is_none();
         let mut text = known.metrics.text(&known.locks, &known.jobs, answers);
         if answers {
-            text += &jobs::metrics(&known.jobs, known.jobs_denied);
+            text += &jobs::metrics(&known.jobs, &known.paused_without_record, known.jobs_denied);
         }
         text
     }

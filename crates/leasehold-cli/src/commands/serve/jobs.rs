@@ -23,7 +23,7 @@ const OUTCOMES: [JobOutcome; 6] = [
 /// A name, its help text, and its value if that is known.
 type Gauge = (&'static str, &'static str, fn(&JobRecord) -> Option<f64>);
 
-const GAUGES: [Gauge; 16] = [
+const GAUGES: [Gauge; 15] = [
     (
         "job_period_seconds",
         "The job's period, or the time from a cron job's last start to its next occurrence",
@@ -51,11 +51,6 @@ const GAUGES: [Gauge; 16] = [
         "job_missed",
         "Whether a run has noticed missed occurrences in the last 15 minutes",
         |job| Some(job.has_missed().into()),
-    ),
-    (
-        "job_unconfirmed",
-        "Whether the store may have lost a run or a resume in a crash or a failover",
-        |job| Some(job.is_unconfirmed().into()),
     ),
     (
         "job_last_miss_occurrences",
@@ -105,7 +100,8 @@ const GAUGES: [Gauge; 16] = [
 
 pub(super) fn object(jobs: &[JobRecord], paused_without_record: &[(String, JobPause)]) -> Value {
     let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
-    let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).count();
+    let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).count()
+        + unconfirmed(paused_without_record).count();
     json!({
         "version": 1,
         "omitted": jobs.len() - shown.len(),
@@ -115,7 +111,11 @@ pub(super) fn object(jobs: &[JobRecord], paused_without_record: &[(String, JobPa
     })
 }
 
-pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {
+pub(super) fn metrics(
+    jobs: &[JobRecord],
+    paused_without_record: &[(String, JobPause)],
+    is_denied: bool,
+) -> String {
     let help = "Whether the store denies access to the job records";
     let mut text = gauge("jobs_denied", help, [(String::new(), u8::from(is_denied))]);
     if is_denied {
@@ -136,6 +136,14 @@ pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {
             .filter_map(|job| Some((format!("{{{}}}", label(job)), value(job)?)));
         text += &gauge(name, help, series);
     }
+    let recorded = shown.iter().map(|it| (&it.name, it.is_unconfirmed()));
+    let unrecorded = unconfirmed(paused_without_record).take(MAX_JOBS);
+    let verdicts = recorded.chain(unrecorded.map(|it| (it, true)));
+    text += &gauge(
+        "job_unconfirmed",
+        "Whether the store may have lost a run or a resume in a crash or a failover",
+        verdicts.map(|(name, it)| (format!("{{name={}}}", quote(name)), u8::from(it))),
+    );
     let pauses = shown.iter().filter_map(|job| {
         let pause = job.pause.as_ref()?;
         let labels = format!("{{{},set_by={}}}", label(job), quote(&pause.by));
@@ -157,6 +165,11 @@ pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {
         "1 for the outcome of the last run",
         outcomes,
     )
+}
+
+/// The names of those `paused` jobs whose resume may be lost.
+fn unconfirmed(paused: &[(String, JobPause)]) -> impl Iterator<Item = &String> {
+    paused.iter().filter(|it| it.1.unconfirmed).map(|it| &it.0)
 }
 
 /// A label's value.

@@ -5,7 +5,7 @@ use std::{thread, time::Duration};
 use leasehold_testkit::servers::{Data, RedisServer};
 
 use super::{
-    ask, daily, due_now, job,
+    ask, daily, deploy, due_now, job,
     late::{add_history, add_old_run, run_by_hand},
     minutes_ago, seconds, write,
 };
@@ -89,6 +89,10 @@ fn after_a_crash_only_what_may_be_lost_fails_the_check_until_it_is_confirmed() {
 fn the_metrics_and_the_json_show_which_jobs_are_unconfirmed() {
     let (_server, store, _) = &crashed();
     let metrics = Page::start(store, &[]).get("/metrics").text;
+    assert!(
+        metrics.contains("_unconfirmed{name=\"new\"} 1"),
+        "{metrics}"
+    );
     for (name, is_unconfirmed) in [("export", true), ("paused", true), ("daily", false)] {
         let value = u8::from(is_unconfirmed);
         let line = format!("\nleasehold_job_unconfirmed{{name=\"{name}\"}} {value}\n");
@@ -115,6 +119,22 @@ fn the_dashboard_marks_an_unconfirmed_job_and_says_what_to_do() {
         2
     );
     browser.wait_for("by('unrecorded-jobs').innerText.includes('(unconfirmed)')");
+    browser.wait_for("by('job-sums').innerText.includes('3 of 4 unhealthy')");
+}
+
+#[test]
+fn a_new_schedule_that_was_due_before_the_crash_is_unconfirmed() {
+    let (mut server, store) = server();
+    add_old_run(&server, &store, "a", &minutes_ago(180), 3);
+    deploy(&store, &job("a", &minutes_ago(2), "true"), 1);
+    server.cli(&["SAVE"]);
+    server.restart(Data::Kept);
+    assert_eq!(cli(&store, "jobs --check a").code(), 0);
+    let said = ask(&store, "jobs --check --crontab");
+    assert!(
+        said.code() == 1 && said.stdout.contains(RUN_HINT),
+        "{said:?}"
+    );
 }
 
 #[test]

@@ -16,6 +16,8 @@ panelRow.insertCell().colSpan = by('jobs').closest('table').tHead.rows[0].cells.
 
 /** @param {Record<string, any>} job */
 const isUnhealthy = job => job.failed || job.overdue || job.missed || job.unconfirmed;
+/** A job without a record has a verdict only if its pause is unconfirmed. */
+const unconfirmedPauses = () => jobReport.paused_without_record.filter(job => job.pause.unconfirmed).length;
 
 async function pollJobs() {
   try {
@@ -27,7 +29,7 @@ async function pollJobs() {
   const {jobs, omitted, unhealthy} = jobReport;
   jobNames.clear();
   for (const job of jobs) jobNames.add(job.name);
-  jobAlert = unhealthy ? `${unhealthy} of ${jobs.length + omitted} jobs unhealthy` : '';
+  jobAlert = unhealthy ? `${unhealthy} of ${jobs.length + omitted + unconfirmedPauses()} jobs unhealthy` : '';
   drawJobs();
   draw();
   setTimeout(pollJobs, 2000);
@@ -41,8 +43,8 @@ function drawJobs() {
   const isVisible = (job, index) => showsAllJobs || index < FIRST_JOBS || job.name === chosen;
   const matches = jobs.filter(isMatch);
   const visible = matches.filter(isVisible);
-  const unhealthy = jobs.filter(isUnhealthy).length;
-  const health = unhealthy ? `${unhealthy} of ${jobs.length} unhealthy` : `${jobs.length} healthy`;
+  const unhealthy = jobs.filter(isUnhealthy).length + unconfirmedPauses();
+  const health = unhealthy ? `${unhealthy} of ${jobs.length + unconfirmedPauses()} unhealthy` : `${jobs.length} healthy`;
   const paused = jobs.filter(job => job.pause).length + unrecorded.length;
   const note = omitted ? `; ${omitted} more are not shown or searched, but leasehold jobs lists them` : '';
   set(by('job-sums'), health + (paused ? `, ${paused} paused` : '') + note);
