@@ -78,7 +78,7 @@ async fn some_waiters_get_their_full_ttl_before_they_start() {
     let scene = Scene::new();
     let lock = scene.waiter.lock("x");
     let blockable = Client::builder().ttl(TTL).caller_runtime();
-    let blockable = blockable.build(scene.line.clone()).unwrap();
+    let blockable = blockable.build(scene.line.memory.clone()).unwrap();
     for (case, lock, wait) in [
         ("a long wait", lock.clone(), 3 * SECOND),
         ("a minimum hold", lock.clone().with_min_hold(MOMENT), SECOND),
