@@ -38,18 +38,17 @@ class LocksTest extends Fixture {
   void aWaiterStartsOnAShortLeaseAndExtendsIt() {
     LeaseholdLock lock = locks.lock("a").withTtl(ofMinutes(10));
     // A stalled thread can miss the first 100 ms.
-    until(
-        () -> {
-          Guard first = lock.acquire();
-          CompletableFuture<Guard> waiter = lock.acquireAsync();
-          untilWaiting("a", 1);
-          first.close();
-          try (Guard guard = waiter.get()) {
-            boolean isShort = guard.remaining().toSeconds() < 9;
-            until(() -> guard.remaining().toMinutes() > 8);
-            return isShort;
-          }
-        });
+    until(() -> {
+      Guard first = lock.acquire();
+      CompletableFuture<Guard> waiter = lock.acquireAsync();
+      untilWaiting("a", 1);
+      first.close();
+      try (Guard guard = waiter.get()) {
+        boolean isShort = guard.remaining().toSeconds() < 9;
+        until(() -> guard.remaining().toMinutes() > 8);
+        return isShort;
+      }
+    });
   }
 
   @Test
