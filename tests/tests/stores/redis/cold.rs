@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use leasehold::{
     JobCall,
-    backend::{Attempt, Backend as _, CallContext, redis::scripts},
+    backend::{
+        Attempt, Backend as _, CallContext,
+        redis::{Keys, Prefix, scripts},
+    },
 };
 use leasehold_testkit::{
     UnlessBusy,
@@ -16,7 +19,7 @@ use tokio::time::sleep;
 use super::{
     cost::calls_of,
     crash::{EPOCH_KEY, due_a_minute_ago, follows, until_restored},
-    peer::{LONG, Peer, require_redis_7},
+    peer::{LONG, Peer, name, require_redis_7},
 };
 use crate::common::{connect, connect_here, cycle, logger, patient};
 
@@ -24,7 +27,7 @@ use crate::common::{connect, connect_here, cycle, logger, patient};
 pub(super) const WITHOUT_INFO: &str = "--user app on >pw ~* &* +@all -@dangerous";
 pub(super) const APP: &str = "app:pw@";
 /// For a test that need not see what happens in the period.
-pub(super) const BRIEF: &str = "?grace=200ms";
+pub(super) const BRIEF: &str = "?grace=1s";
 
 /// A server that keeps only what `SAVE` has written, and has the user `app`.
 pub(super) fn volatile() -> RedisServer {
@@ -48,11 +51,6 @@ pub(super) async fn is_paused(peer: &Peer) -> bool {
     let request = peer.request(peer.owner().as_str().split(';').next().unwrap());
     let attempt = peer.redis.acquire(CallContext::NORMAL, &request).await;
     matches!(attempt.unwrap(), Attempt::InGrace { .. })
-}
-
-/// Outlasts a [`BRIEF`] period, and the second in which its clients ignore a cold server.
-async fn outlast_slack() {
-    sleep(Duration::from_millis(1300)).await;
 }
 
 /// The runtime has one thread, so the log is complete.
@@ -86,7 +84,7 @@ async fn a_new_server_pauses_at_its_first_lock_and_says_why() {
 async fn a_suite_of_200_tests_that_flushes_between_them_pauses_once() {
     for login in ["", APP] {
         let server = cold();
-        let url = url(&server, login, "?grace=1s");
+        let url = url(&server, login, "");
         let shared = Peer::join(&url).await;
         let mut pauses = 0;
         for test in 0..200 {
@@ -103,9 +101,9 @@ async fn a_suite_of_200_tests_that_flushes_between_them_pauses_once() {
 #[tokio::test]
 async fn a_first_lock_on_a_warm_server_takes_no_further_request() {
     let server = cold();
-    Peer::join(&url(&server, "", BRIEF)).await.take("a").await;
+    Peer::join(&server.url()).await.take("a").await;
     for login in ["", APP] {
-        let peer = Peer::join(&url(&server, login, BRIEF)).await;
+        let peer = Peer::join(&url(&server, login, "")).await;
         server.cli(&["CONFIG", "RESETSTAT"]);
         peer.release(&peer.take("b").await.0).await.unwrap();
         let others = ["eval", "script", "script|exists", "script|load", "info"];
@@ -157,6 +155,8 @@ async fn a_server_that_refuses_to_load_scripts_pauses_once() {
 #[tokio::test]
 async fn clients_without_a_grace_period_leave_the_server_cold() {
     let server = cold();
+    let brief = connect(&url(&server, "", "?prefix=brief:&grace=100ms")).await;
+    cycle(&brief.lock("a")).await;
     let impatient = connect(&url(&server, "", "?grace=0")).await;
     cycle(&impatient.lock("a")).await;
     drop(impatient.rw_lock("b").read().await.unwrap());
@@ -173,7 +173,6 @@ async fn a_flush_of_the_scripts_costs_a_period_only_without_a_run_id() {
         let server = cold();
         let peer = Peer::join(&url(&server, login, BRIEF)).await;
         peer.take("a").await;
-        outlast_slack().await;
         server.cli(&["SCRIPT", "FLUSH"]);
         assert_eq!(is_paused(&peer).await, login == APP);
     }
@@ -185,23 +184,42 @@ async fn a_period_whose_end_nobody_has_waited_for_is_not_repeated() {
     let server = cold();
     let url = url(&server, APP, BRIEF);
     assert!(is_paused(&Peer::join(&url).await).await);
-    outlast_slack().await;
+    // Nothing but time ends a period.
+    sleep(Duration::from_millis(1200)).await;
     assert!(!is_paused(&Peer::join(&url).await).await);
 }
 
 #[tokio::test]
-async fn a_server_that_hides_its_script_cache_counts_as_warm() {
-    let server = cold();
-    require_redis_7(&server, "to deny a subcommand");
-    server.cli(&["ACL", "SETUSER", "app", "-script|exists"]);
-    assert!(!is_paused(&Peer::join(&url(&server, APP, "")).await).await);
+async fn a_client_that_cannot_see_a_period_goes_on_and_leaves_the_server_cold() {
+    // The second user has the keys of the lock `a`, but not the epoch key.
+    let keys = Keys::new(&Prefix::default(), &name("a"))
+        .all()
+        .map(|it| format!("~{it}"));
+    for rules in [
+        "-script".into(),
+        format!("resetkeys ~lock:{{0}}~fence {}", keys.join(" ")),
+    ] {
+        let server = cold();
+        server.cli(&Vec::from_iter(
+            "ACL SETUSER app".split(' ').chain(rules.split(' ')),
+        ));
+        let peer = Peer::join(&url(&server, APP, "")).await;
+        let lease = peer.request("a");
+        peer.try_ask(&lease).await.unwrap();
+        peer.release(&lease).await.unwrap();
+        server.cli(&["CONFIG", "RESETSTAT"]);
+        peer.take("a").await;
+        assert_eq!(calls_of(&server, &["eval", "evalsha"]), 1, "{rules}");
+        let other = Peer::join(&url(&server, "", "?prefix=other:")).await;
+        assert!(is_paused(&other).await, "{rules}");
+    }
 }
 
 /// From Redis 7.4 on, a server keeps only the last 500 scripts that `EVAL` has sent.
 #[tokio::test]
 async fn the_scripts_of_other_programs_do_not_make_a_server_cold() {
     let server = cold();
-    Peer::join(&url(&server, "", BRIEF)).await.take("a").await;
+    Peer::join(&server.url()).await.take("a").await;
     for number in 0..600 {
         server.cli(&["EVAL", &format!("return {number}"), "0"]);
     }

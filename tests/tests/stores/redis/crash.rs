@@ -354,8 +354,10 @@ async fn doctor_says_whether_locks_survive_a_crash() {
     };
     assert_eq!(verdict("").await, Verdict::Good);
     assert_eq!(verdict("?grace=0").await, Verdict::Risk);
-    server.cli(&["ACL", "SETUSER", "default", "-info"]);
-    assert_eq!(verdict("").await, Verdict::Risk);
+    for denied in ["-info", "-script"] {
+        server.cli(&["ACL", "SETUSER", "default", "+@all", denied]);
+        assert_eq!(verdict("").await, Verdict::Risk, "{denied}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -125,6 +125,31 @@ async fn a_renewal_that_a_proxy_has_moved_restores_its_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_that_a_proxy_has_moved_reports_no_loss() {
+    let (old, new) = primary_and_successor(true).await;
+    let proxy = Mover::start(&old).await;
+    let holder = connect(&proxy.url).await;
+    let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    proxy.move_to(&new);
+    guard.release().await.unwrap();
+    assert_eq!(new.cli(&["EXISTS", "lock:a"]), "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_is_emptied_in_a_period_gets_another() {
+    let (old, new) = primary_and_successor(false).await;
+    let proxy = Mover::start(&old).await;
+    let holder = connect(&proxy.url).await;
+    let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    proxy.move_to(&new);
+    guard.extend(LONG).await.unwrap();
+    let next = cold();
+    next.cli(&["ACL", "SETUSER", "default", "-info"]);
+    proxy.move_to(&next);
+    until_restored(&observer(&next).await, &guard).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_begins_no_period_and_restores_no_lock() {
     let server = RedisServer::start();
     // With RESP2, the server does not report the flush.

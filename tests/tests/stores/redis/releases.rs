@@ -1,13 +1,13 @@
 //! Releases that a crash has undone, because the snapshot is from before them.
 
 use leasehold::Guard;
-use leasehold_testkit::{UnlessBusy, servers::Data};
+use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::Data};
 
 use super::{
-    crash::{SLOW_GRACE, snapshotting},
+    crash::{SLOW_GRACE, follows, snapshotting},
     peer::{LONG, SOON},
 };
-use crate::common::{connect, cycle};
+use crate::common::{connect, cycle, retry, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_shared_token_falls_after_a_crash() {
@@ -54,4 +54,27 @@ async fn a_released_mutex_is_free_after_a_crash() {
     assert!(rival.lock("kept").try_acquire().await.was_busy());
     let value = server.cli(&["GET", "lock:kept"]);
     assert!(value.starts_with("~kept;"), "{value}");
+}
+
+/// The client is back only when the period is over, so its new connection sees no sign of a crash.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_is_repeated_although_the_connection_breaks_in_the_period() {
+    let mut server = snapshotting().await;
+    let proxy = Proxy::start(server.address()).await;
+    let client = connect(&format!("redis://{}", proxy.address())).await;
+    let guard = client.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    server.cli(&["SAVE"]);
+    guard.release().await.unwrap();
+    server.restart(Data::Kept);
+    until("the period has begun", async || {
+        let _ = client.inspect("a").await;
+        follows(&server).is_some()
+    })
+    .await;
+    proxy.refuse();
+    let rival = connect(&server.url()).await;
+    cycle(&rival.lock("b")).await;
+    proxy.recover();
+    retry("a connection", || client.inspect("a")).await;
+    cycle(&rival.lock("a").with_wait(SOON)).await;
 }

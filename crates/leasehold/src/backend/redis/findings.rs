@@ -7,6 +7,7 @@ use leasehold_core::Ttl;
 use redis::Value;
 
 use super::{
+    recovery::Protection,
     replication::Replicas,
     reply::{entry, field},
     topology::Topology,
@@ -150,13 +151,16 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
     }
 }
 
-/// Whether locks survive a crash. `has_run_id` is `None` if the server refuses the epoch key.
-pub(super) fn grace(length: Duration, has_run_id: Option<bool>) -> Finding {
-    match has_run_id {
+/// Whether locks survive a crash.
+pub(super) fn grace(length: Duration, protection: Protection) -> Finding {
+    match protection {
         _ if length.is_zero() => GRACE.risk("the URL turns it off"),
-        None => GRACE.risk("none: the server refuses the epoch key"),
-        Some(false) => RUN_ID.risk(format!("{length:?}, but the server tells no run_id")),
-        Some(true) => GRACE.good(format!("{length:?} after a restart or a failover")),
+        Protection::NoEpoch => GRACE.risk("none: the server refuses the epoch key"),
+        Protection::NoCache => GRACE
+            .risk("a new client gets none on an emptied server, which refuses SCRIPT EXISTS")
+            .with_fix("grant the user +script|exists and +script|load"),
+        Protection::NoRunId => RUN_ID.risk(format!("{length:?}, but the server tells no run_id")),
+        Protection::Full => GRACE.good(format!("{length:?} after a restart or a failover")),
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) async fn examine(
     if votes {
         return Ok(findings);
     }
-    findings.push(grace(config.grace, connection.has_run_id().await?));
+    findings.push(grace(config.grace, connection.protection().await?));
     findings.extend(persistence(info, fsync));
     findings.push(replicas(info, config.replicas));
     if let Some(server) = array(time).and_then(|parts| number(parts.first()?)) {

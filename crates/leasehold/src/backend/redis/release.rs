@@ -54,12 +54,13 @@ impl Redis {
         min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
         self.batcher.settle(owner).await;
+        let was_in_grace = self.router.may_be_in_grace();
         let mut released = None;
         // Only the whole call waits for the reclaims in flight, which could bring the lock back.
-        if min_hold.is_none() && !self.contended.is(name) && !self.router.may_be_in_grace() {
+        if min_hold.is_none() && !self.contended.is(name) && !was_in_grace {
             released = self.give_up_free(cx, name, owner).await?;
         }
-        let released = match released {
+        let mut released = match released {
             Some(released) => released,
             // On the heap: a lock that nobody waits for needs no room for it.
             None => Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?,
@@ -68,6 +69,13 @@ impl Redis {
         if let Some(recovery) = &self.router.recovery
             && let Some((_, lease)) = self.config.activity.clients().reclaim(owner, true)
         {
+            // As for a renewal, a proxy may have hidden a failover.
+            if released == Released::NotOurs
+                && !was_in_grace
+                && Box::pin(self.finds_grace(name)).await
+            {
+                released = Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?;
+            }
             let release = Release::new(name, owner, min_hold);
             let expiry = self.config.clock.now().after(lease.ttl.get());
             recovery.releases.note(release, lease.mode, expiry);

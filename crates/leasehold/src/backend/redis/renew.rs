@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use leasehold_core::{Renewal, Renewed, Ttl};
+use leasehold_core::{Name, Renewal, Renewed, Ttl};
 use redis::Value;
 
 use super::{
@@ -57,25 +57,34 @@ impl Redis {
         renewals: &[Renewal],
         renew: &(impl Fn() -> F + Sync),
     ) -> Vec<Result<Renewed, Failure>> {
-        let is_unaware = self.router.recovery.is_some() && !self.router.may_be_in_grace();
+        let was_in_grace = self.router.may_be_in_grace();
         let answers = renew().await;
         let clients = self.config.activity.clients();
         let lost = renewals.iter().zip(&answers).find(|(renewal, answer)| {
             matches!(answer, Ok(Renewed::Missing | Renewed::NotOurs))
                 && clients.reclaim(&renewal.owner, false).is_some()
         });
-        if is_unaware
+        if !was_in_grace
             && let Some((lost, _)) = lost
-            && let Some(connection) = self.servers.current_for(&self.prefix().lock(&lost.name))
+            && Box::pin(self.finds_grace(&lost.name)).await
         {
-            // The holder must learn of a real loss, even if the server falls silent now.
-            let recheck = Box::pin(connection.recheck_epoch());
-            self.config.clock.within(hedge::DELAY, recheck).await;
-            if self.router.may_be_in_grace() {
-                return Box::pin(renew()).await;
-            }
+            return Box::pin(renew()).await;
         }
         answers
+    }
+
+    /// Whether the server that has lost the lock `name` turns out to be in a grace period.
+    pub(super) async fn finds_grace(&self, name: &Name) -> bool {
+        if self.router.recovery.is_some()
+            && let Some(connection) = self.servers.current_for(&self.prefix().lock(name))
+        {
+            // The holder must learn of a real loss, even if the server falls silent now.
+            self.config
+                .clock
+                .within(hedge::DELAY, connection.recheck_epoch())
+                .await;
+        }
+        self.router.may_be_in_grace()
     }
 
     async fn renew_on_primaries(

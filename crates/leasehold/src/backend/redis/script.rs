@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use leasehold_core::Owner;
+use leasehold_core::{Owner, register::GracePeriod};
 use redis::{Arg, Cmd};
 
 use super::config::Config;
@@ -81,8 +81,8 @@ pub(super) fn sha(text: &str) -> String {
 
 /// The scripts that acquire locks on a primary.
 ///
-/// They exist twice, with different hashes. Only clients that obey the grace period load the set that
-/// [warms](Script::warms) a server, so no other client can end that period for them.
+/// They exist twice, with different hashes. Only a client that has obeyed a full grace period sends the
+/// set that [warms](Script::warms) a server, so no other client can end that period for the rest.
 #[derive(Debug)]
 pub(super) struct Acquires {
     pub(super) take_free: Script,
@@ -92,7 +92,7 @@ pub(super) struct Acquires {
 
 impl Acquires {
     pub(super) fn of(config: &Config) -> &'static Self {
-        match config.grace.is_zero() {
+        match config.grace < GracePeriod::LENGTH {
             true => Self::plain(),
             false => Self::warming(),
         }
@@ -129,8 +129,8 @@ impl Acquires {
     }
 }
 
-/// All scripts, for audits and tests. The last three are those of `?grace=0`, which differ from their
-/// namesakes only in a comment.
+/// All scripts, for audits and tests. The last three are for clients that skip or shorten the grace
+/// period, and differ from their namesakes only in a comment.
 #[must_use]
 pub fn scripts() -> [&'static Script; 23] {
     let (warming, plain) = (Acquires::warming(), Acquires::plain());
@@ -259,6 +259,19 @@ impl Call {
         }
     }
 
+    /// The same call, but of a script that does not [warm](Script::warms) the server.
+    pub(super) fn unwarming(&self) -> Self {
+        let mut twins = Acquires::plain().all().into_iter();
+        let script = twins
+            .find(|it| it.name == self.script.name)
+            .unwrap_or(self.script);
+        Self {
+            script,
+            command: self.command_with("EVALSHA", &script.sha),
+            owners: self.owners.clone(),
+        }
+    }
+
     pub(super) fn about(mut self, owner: &Owner) -> Self {
         self.owners.push(owner.clone());
         self
@@ -276,8 +289,12 @@ impl Call {
 
     /// The command that runs it by its text, for a server that does not know it.
     pub(super) fn by_text(&self) -> Cmd {
-        let mut command = redis::cmd("EVAL");
-        command.arg(&self.script.text);
+        self.command_with("EVAL", &self.script.text)
+    }
+
+    fn command_with(&self, verb: &str, script: &str) -> Cmd {
+        let mut command = redis::cmd(verb);
+        command.arg(script);
         for word in self.command.args_iter().skip(2) {
             if let Arg::Simple(word) = word {
                 command.arg(word);

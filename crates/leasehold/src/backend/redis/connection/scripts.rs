@@ -14,6 +14,13 @@ use crate::backend::{
 impl Connection {
     /// Runs a script, by its hash if the server knows it.
     pub(in crate::backend::redis) async fn send(&self, call: &Call) -> Result<Value, Fault> {
+        if call.script.warms() && self.grace.is_blind() {
+            return Box::pin(self.send_by_hash(&call.unwarming())).await;
+        }
+        self.send_by_hash(call).await
+    }
+
+    async fn send_by_hash(&self, call: &Call) -> Result<Value, Fault> {
         let end = match call.is_release() {
             true => &self.closed,
             false => &self.broken,
@@ -25,7 +32,7 @@ impl Connection {
         }
     }
 
-    /// The same for a script that is no acquire, and so never leads back to the grace period.
+    /// The same for `epoch.lua`. It lacks the check of an acquire, which would make the future recursive.
     pub(in crate::backend::redis) async fn send_as_it_is(
         &self,
         call: &Call,
@@ -41,10 +48,10 @@ impl Connection {
         // On the heap: each request would carry room for it.
         Box::pin(async {
             // The process may be new, although the connection is not.
-            if call.script.warms() {
-                self.admit_uncached().await?;
+            match call.is_acquire() && self.admit_uncached().await? {
+                true => self.send_text(call).await,
+                false => self.send_text(&call.unwarming()).await,
             }
-            self.send_text(call).await
         })
         .await
     }
@@ -100,7 +107,7 @@ impl Connection {
     pub(in crate::backend::redis) async fn send_asking(&self, call: &Call) -> Result<Value, Fault> {
         let mut both = Pipeline::new();
         // By its text: the two go together, and cannot be followed by another try.
-        both.cmd("ASKING").add_command(call.by_text());
+        both.cmd("ASKING").add_command(call.unwarming().by_text());
         let reply = self.ask_all(&both).await?.pop().unwrap_or(Value::Nil);
         reply.extract_error().map_err(|error| self.classify(error))
     }

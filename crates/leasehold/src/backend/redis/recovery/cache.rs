@@ -15,6 +15,8 @@ use crate::backend::redis::{
 /// What a server's script cache has shown. The default stands for a server that does not tell.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cache {
+    /// The server has answered the question.
+    pub(super) is_told: bool,
     /// It has neither an acquire script nor the [mark].
     pub(super) is_cold: bool,
     /// At least one acquire script is missing.
@@ -35,6 +37,7 @@ impl Cache {
         let is_missing = |flag: &Value| number(flag) == Some(0);
         match array(reply) {
             Some([mark, scripts @ ..]) => Self {
+                is_told: true,
                 is_cold: is_missing(mark) && scripts.iter().all(is_missing),
                 lacks_scripts: scripts.iter().any(is_missing),
             },
@@ -44,17 +47,19 @@ impl Cache {
 }
 
 /// The commands that load the acquire scripts. A server may evict those that only `EVAL` has sent.
-pub(super) fn load_scripts() -> Pipeline {
+pub(super) fn load_scripts(config: &Config) -> Pipeline {
     let mut loads = Pipeline::new();
-    for script in Acquires::warming().all() {
+    for script in Acquires::of(config).all() {
         loads.add_command(script.load());
     }
     loads
 }
 
+/// The command that loads the [mark], and then the [question](Cache::question).
 pub(super) fn load_mark(config: &Config) -> Pipeline {
     let mut load = Pipeline::new();
     load.cmd("SCRIPT").arg("LOAD").arg(mark(config));
+    load.add_command(Cache::question(config));
     load
 }
 

@@ -36,6 +36,15 @@ pub(in crate::backend::redis) struct Sighting {
     pub(super) epoch: Option<Epoch>,
 }
 
+/// What a server lacks for a grace period, as `doctor` reports it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::backend::redis) enum Protection {
+    Full,
+    NoRunId,
+    NoCache,
+    NoEpoch,
+}
+
 impl Sighting {
     /// Adds the commands whose replies [`Self::read`] takes.
     pub(in crate::backend::redis) fn ask(questions: &mut Pipeline, config: &Config) {
@@ -56,7 +65,8 @@ impl Sighting {
 
 impl Connection {
     /// Runs `epoch.lua` because the process may be another one than this connection has known.
-    pub(in crate::backend::redis) async fn recheck_epoch(&self) -> Result<(), Fault> {
+    /// Returns whether the server has told all that can show a period.
+    pub(in crate::backend::redis) async fn recheck_epoch(&self) -> Result<bool, Fault> {
         self.write_epoch("write", true).await
     }
 
@@ -72,7 +82,7 @@ impl Connection {
             Knowledge::Read(epoch) => string(value) != Some(&epoch.value),
         };
         match is_news {
-            true => self.recheck_epoch().await,
+            true => self.recheck_epoch().await.map(drop),
             false => Ok(()),
         }
     }
@@ -80,67 +90,86 @@ impl Connection {
     /// Runs `epoch.lua` before a write, because the epoch is unknown or its period has just ended.
     pub(super) async fn learn_epoch(&self) -> Result<(), Fault> {
         let asks_cache = self.grace.lacks_scripts.load(SeqCst);
-        self.write_epoch("write", asks_cache).await
+        self.write_epoch("write", asks_cache).await.map(drop)
     }
 
     /// Makes a promoted server date its loss, although no client may have seen the failover.
     pub(in crate::backend::redis) async fn announce_late_start(&self) -> Result<(), Fault> {
-        self.write_epoch("late", true).await
+        self.write_epoch("late", true).await.map(drop)
     }
 
-    /// The first client that runs `epoch.lua` on a process begins its grace period.
+    /// The first client that runs `epoch.lua` on a process begins its grace period. Returns whether
+    /// both the script cache and the script have answered.
     ///
     /// Each caller sends its own requests, which are idempotent. If they shared them, a caller whose
     /// task is not polled would delay the renewals.
-    async fn write_epoch(&self, purpose: &str, asks_cache: bool) -> Result<(), Fault> {
+    async fn write_epoch(&self, purpose: &str, asks_cache: bool) -> Result<bool, Fault> {
         let grace = &self.grace;
+        let slot = grace.config.shard.lowest_slot.load(SeqCst);
+        // Before any request, whose reply may come from a successor.
+        let (knew, silence) = grace.last_known(slot).unwrap_or_default();
         let mut cache = Cache::default();
         // The handshake's answer would not do. Another client may have had the period since, and a
         // flush may have removed its key.
         if asks_cache {
-            let mut question = Pipeline::new();
-            question.add_command(Cache::question(&grace.config));
-            let mut replies = self.ask_all(&question).await.map_err(unsent)?;
-            cache = Cache::read(&replies.pop().unwrap_or(Value::Nil));
+            cache = self.ask_cache().await?;
             grace.lacks_scripts.store(cache.lacks_scripts, SeqCst);
+            grace.is_blind.store(!cache.is_told, SeqCst);
             // A server that has refused the mark must not get one period after another.
-            cache.is_cold &= !grace.has_recent_period();
+            cache.is_cold &= !(grace.lacks_mark.load(SeqCst) && grace.has_recent_period());
         }
-        let slot = grace.config.shard.lowest_slot.load(SeqCst);
-        let (knew, silence) = grace.last_known(slot).unwrap_or_default();
         let call = self.epoch_call(slot, purpose, cache.is_cold, &knew, silence);
-        match self.send_as_it_is(&call).await {
-            Ok(reply) => match Epoch::of_script(&reply, grace.config.clock.now()) {
-                Some((epoch, run)) => {
-                    grace.set_process(slot, run.or_else(|| self.server.run.clone()));
-                    grace.set_knowledge(Knowledge::Read(epoch));
-                }
-                None => grace.set_knowledge(Knowledge::Refused),
-            },
+        let reply = match self.send_as_it_is(&call).await {
             // The key's slot is being migrated, so this call goes without. The next one asks again.
-            Err(fault) if fault.is_elsewhere() => return Ok(()),
-            Err(fault) => match Failure::from(fault) {
-                // An outage must not pass for a server without a period.
-                failure if failure.is_transient() || self.is_broken() => {
-                    return Err(failure.unsent().into());
-                }
-                // An ACL or a proxy forbids the script. Locks still work, and `doctor` reports the risk.
-                failure => {
-                    tracing::debug!(%failure, "locks will not survive a restart or a failover");
-                    grace.set_knowledge(Knowledge::Refused);
-                }
-            },
-        }
-        // Of many callers at a period's end, only the first loads the scripts.
-        let loads = match grace.period() {
-            Some(_) if cache.is_cold => cache::load_mark(&grace.config),
-            None if cache.lacks_scripts && grace.lacks_scripts.swap(false, SeqCst) => {
-                cache::load_scripts()
-            }
-            _ => return Ok(()),
+            Err(fault) if fault.is_elsewhere() => return Ok(false),
+            reply => self.unless_refused(reply)?,
         };
-        // If the server refuses that, each script is sent at its first use.
-        self.ask_all(&loads).await.map(drop).map_err(unsent)
+        let Some((epoch, run)) = Epoch::of_script(&reply, grace.config.clock.now()) else {
+            grace.is_blind.store(true, SeqCst);
+            grace.set_knowledge(Knowledge::Refused);
+            return Ok(false);
+        };
+        grace.set_process(slot, run.or_else(|| self.server.run.clone()));
+        grace.set_knowledge(Knowledge::Read(epoch));
+        self.fill_cache(cache).await.map_err(unsent)?;
+        Ok(cache.is_told)
+    }
+
+    async fn ask_cache(&self) -> Result<Cache, Fault> {
+        let reply = self.ask(&Cache::question(&self.grace.config)).await;
+        Ok(Cache::read(&self.unless_refused(reply)?))
+    }
+
+    /// `reply`, or nil if an ACL or a proxy forbids its command. Locks then still work, and `doctor`
+    /// reports the risk. An outage must not pass for that.
+    fn unless_refused(&self, reply: Result<Value, Fault>) -> Result<Value, Fault> {
+        match reply.map_err(Failure::from) {
+            Ok(reply) => Ok(reply),
+            Err(failure) if failure.is_transient() || self.is_broken() => {
+                Err(unsent(failure.into()))
+            }
+            Err(failure) => {
+                tracing::debug!(%failure, "locks may not survive a restart or a failover");
+                Ok(Value::Nil)
+            }
+        }
+    }
+
+    /// Loads the mark of a period that has begun, or the acquire scripts if none is running.
+    async fn fill_cache(&self, cache: Cache) -> Result<(), Fault> {
+        let grace = &self.grace;
+        if grace.period().is_some() {
+            if cache.is_cold {
+                let replies = self.ask_all(&cache::load_mark(&grace.config)).await?;
+                let is_cold = replies.last().is_some_and(|it| Cache::read(it).is_cold);
+                grace.lacks_mark.store(is_cold, SeqCst);
+            }
+        } else if cache.lacks_scripts && grace.lacks_scripts.swap(false, SeqCst) {
+            // Of many callers at a period's end, only the first gets here. If the server refuses the
+            // command, each script is sent at its first use.
+            self.ask_all(&cache::load_scripts(&grace.config)).await?;
+        }
+        Ok(())
     }
 
     /// Before when this server may have lost writes, also if no client has written to it yet.
@@ -162,12 +191,15 @@ impl Connection {
         Ok(epoch.and_then(|it| it.lost_before(&config.clock)))
     }
 
-    /// Whether `epoch.lua` is told a run id; `None` if the server refuses it, and so has no period.
-    pub(in crate::backend::redis) async fn has_run_id(&self) -> Result<Option<bool>, Fault> {
-        if matches!(self.grace.knowledge(), Knowledge::Refused) {
-            return Ok(None);
-        }
-        Ok(self.preview_epoch().await?.map(|(_, run)| run.is_some()))
+    /// What the grace period can rely on at this server.
+    pub(in crate::backend::redis) async fn protection(&self) -> Result<Protection, Fault> {
+        let is_refused = matches!(self.grace.knowledge(), Knowledge::Refused);
+        Ok(match self.preview_epoch().await?.filter(|_| !is_refused) {
+            None => Protection::NoEpoch,
+            Some(_) if !self.ask_cache().await?.is_told => Protection::NoCache,
+            Some((_, None)) => Protection::NoRunId,
+            Some(_) => Protection::Full,
+        })
     }
 
     /// What `epoch.lua` would write for a client that knows nothing, and the run id that it is told.

@@ -49,6 +49,10 @@ pub(in crate::backend::redis) struct Grace {
     is_over: AtomicBool,
     /// The server lacked an acquire script when it was last asked.
     pub(super) lacks_scripts: AtomicBool,
+    /// The server stayed cold when it was sent the mark of a period.
+    pub(super) lacks_mark: AtomicBool,
+    /// The server hides its script cache or refuses the epoch, so this connection can miss a period.
+    pub(super) is_blind: AtomicBool,
     /// See [`Process::heard`].
     heard: Arc<AtomicU64>,
     /// The server may have forgotten releases, and they have not been repeated since.
@@ -124,6 +128,8 @@ impl Grace {
             state: Mutex::default(),
             is_over: AtomicBool::new(router.recovery.is_none()),
             lacks_scripts: AtomicBool::new(sighting.cache.lacks_scripts),
+            lacks_mark: AtomicBool::new(false),
+            is_blind: AtomicBool::new(false),
             heard: Arc::default(),
             is_rolled_back: watch::Sender::new(false),
             reclaiming: Mutex::default(),
@@ -134,6 +140,9 @@ impl Grace {
         let run = server.run.as_deref();
         let is_successor = run.is_some_and(|run| !this.recognize(recovery, run));
         this.hear(now);
+        let slot = config.shard.lowest_slot.load(SeqCst);
+        this.is_rolled_back
+            .send_replace(recovery.releases.is_unfinished(slot));
         let epoch = sighting.epoch.as_ref();
         let is_foreign = |epoch: &Epoch| run.is_some() && epoch.run() != run;
         if sighting.cache.is_cold || is_successor {
@@ -168,6 +177,11 @@ impl Grace {
     /// `None` if the user has turned the grace period off, and for a node of a Redlock.
     pub(super) fn recovery(&self) -> Option<&Recovery> {
         self.router.recovery.as_ref()
+    }
+
+    /// Whether acquires must leave the server cold, for the clients that can see a period.
+    pub(in crate::backend::redis) fn is_blind(&self) -> bool {
+        self.is_blind.load(Relaxed)
     }
 
     /// Notes that the server has answered a request that was `sent` then.
@@ -303,10 +317,13 @@ impl Connection {
         Ok(self.grace.period())
     }
 
-    /// Fails if an acquire whose script the server lacks has met a grace period.
-    pub(in crate::backend::redis) async fn admit_uncached(&self) -> Result<(), Fault> {
-        self.recheck_epoch().await?;
-        self.grace.period().map_or(Ok(()), |it| Err(it.refuse()))
+    /// Fails if an acquire whose script the server lacks has met a grace period. Otherwise it returns
+    /// whether there is certainly none, so that the acquire may warm the server.
+    pub(in crate::backend::redis) async fn admit_uncached(&self) -> Result<bool, Fault> {
+        let is_certain = self.grace.recovery().is_some() && self.recheck_epoch().await?;
+        self.grace
+            .period()
+            .map_or(Ok(is_certain), |it| Err(it.refuse()))
     }
 }
 

@@ -24,7 +24,10 @@ use std::{
 use leasehold_core::Instant;
 
 use self::releases::Releases;
-pub(super) use self::{discovery::Sighting, grace::Grace};
+pub(super) use self::{
+    discovery::{Protection, Sighting},
+    grace::Grace,
+};
 use crate::{clock::Clock, sync::Mutex};
 
 mod cache;

@@ -3,7 +3,11 @@
 //! A restored mutex would block its name until it expires. A new reader or permit would join a restored
 //! one, and get its old token.
 
-use std::{collections::VecDeque, future::pending};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    future::pending,
+    sync::atomic::Ordering::SeqCst,
+};
 
 use leasehold_core::{Instant, Mode};
 use redis::Pipeline;
@@ -27,6 +31,8 @@ const IN_FLIGHT: usize = 16;
 pub(in crate::backend::redis) struct Releases {
     exclusive: Ring,
     shared: Ring,
+    /// The slots of the epoch keys whose servers have had only some of the repeats.
+    unfinished: Mutex<BTreeSet<u16>>,
 }
 
 /// Releases, each with the time at which its lease would have expired. The oldest is first.
@@ -34,6 +40,11 @@ pub(in crate::backend::redis) struct Releases {
 struct Ring(Mutex<VecDeque<(Release, Instant)>>);
 
 impl Releases {
+    /// Whether an earlier connection has ended while it repeated the releases.
+    pub(super) fn is_unfinished(&self, slot: u16) -> bool {
+        self.unfinished.lock().contains(&slot)
+    }
+
     pub(in crate::backend::redis) fn note(&self, release: Release, mode: Mode, expiry: Instant) {
         let ring = match mode {
             Mode::Exclusive => &self.exclusive,
@@ -66,8 +77,12 @@ impl Connection {
         loop {
             drop(is_rolled_back.wait_for(|it| *it).await);
             self.grace.is_rolled_back.send_replace(false);
-            // What is not repeated expires.
-            let _ = self.repeat(&recovery.releases).await;
+            let releases = &recovery.releases;
+            let slot = self.grace.config.shard.lowest_slot.load(SeqCst);
+            releases.unfinished.lock().insert(slot);
+            if self.repeat(releases).await.is_ok() {
+                releases.unfinished.lock().remove(&slot);
+            }
         }
     }
 
