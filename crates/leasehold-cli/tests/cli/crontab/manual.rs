@@ -171,7 +171,7 @@ fn check_prints_the_outages_of_the_table_of_ttls() {
         .map(|line| Vec::from_iter(line.split('|').filter_map(seconds)))
         .filter_map(|cells| cells.try_into().ok())
         .collect();
-    assert_eq!(rows.len(), 4);
+    assert_eq!(rows.len(), 5);
     for [ttl, _, outage, _] in rows {
         write(store, &job(&format!("a --ttl {ttl}s"), "@daily", "true"));
         let report = ask(store, "crontab check --json").json();
