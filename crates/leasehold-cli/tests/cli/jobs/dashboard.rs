@@ -66,8 +66,9 @@ fn a_jobs_panel_lists_its_runs_and_misses_also_on_a_phone() {
         browser.wait_for(&format!(
             "{outcomes} === 'failed (status 3),missed 2,succeeded'"
         ));
-        let fits = "by('runs').checkVisibility() && document.body.scrollWidth <= innerWidth";
-        assert_eq!(browser.run(fits), true);
+        // Another request opens the panel.
+        browser.wait_for("by('runs').checkVisibility()");
+        assert_eq!(browser.run("document.body.scrollWidth <= innerWidth"), true);
         browser.picture(&pictures().join(picture));
         browser.run("choose('other')");
         browser.wait_for(&format!("{outcomes} === 'succeeded'"));
