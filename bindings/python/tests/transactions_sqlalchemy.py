@@ -173,6 +173,16 @@ class SqlAlchemy(Bank):
                 session.commit()
         self.assertEqual(self.balance(), 6)
 
+    def test_an_update_in_a_later_block_keeps_the_changes_of_an_earlier_one(self):
+        with Session(self.engine, autoflush=False) as session:
+            for update in (DEPOSIT, sa.text("UPDATE accounts SET balance = balance + 1")):
+                with self.locks.lock("a"):
+                    session.get(Account, 7).balance += 50
+                with self.locks.lock("a"):
+                    session.execute(update, execution_options={})
+                session.commit()
+        self.assertEqual(self.balance(), 102)
+
     def test_a_later_block_can_discard_its_own_change(self):
         with Session(self.engine) as session:
             session.add(other := Account(id=8, balance=0))

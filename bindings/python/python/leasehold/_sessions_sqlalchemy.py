@@ -48,17 +48,23 @@ def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
 
 
 def _query(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
-    """Without autoflush, `populate_existing` would discard an earlier block's changes."""
-    if _earlier_changes(session) and _overwrites(*args, **kwargs):
+    """Without autoflush, a write or `populate_existing` would undo an earlier block's changes."""
+    if _earlier_changes(session) and not _is_plain_read(session, *args, **kwargs):
         session.flush()
     return _use(method, session, *args, **kwargs)
 
 
-def _overwrites(statement: Any = None, *_: Any, **kwargs: Any) -> bool:
-    options = {**getattr(statement, "get_execution_options", dict)(), **kwargs}
-    options.update(kwargs.get("execution_options", {}))
+def _is_plain_read(session: Any, statement: Any = None, *_: Any, **kwargs: Any) -> bool:
+    """For `get`, the statement is a mapped class."""
+    options = {
+        **getattr(session, "execution_options", {}),  # 2.1
+        **getattr(statement, "get_execution_options", dict)(),
+        **(kwargs.get("execution_options") or {}),
+        **kwargs,
+    }
     of_query = getattr(options.get("_sa_orm_load_options"), "_populate_existing", False)
-    return bool(options.get("populate_existing") or of_query)
+    overwrites = options.get("populate_existing") or of_query
+    return bool(getattr(statement, "is_select", True) and not overwrites)
 
 
 def _reload(can_flush: bool, method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
