@@ -268,6 +268,32 @@ async fn a_proxy_may_begin_to_close_the_connection_at_tracking() {
     assert_eq!(asked.load(SeqCst), 3);
 }
 
+/// The proxy fails once, while it moves to an emptied server.
+#[tokio::test]
+async fn an_unknown_error_does_not_turn_the_grace_period_off() {
+    let fails: [fn(&Command) -> bool; 2] = [
+        |command| command[0] == "SCRIPT",
+        |command| command.iter().any(|it| it.ends_with("~fence:epoch")),
+    ];
+    for fails in fails {
+        let (server, is_failing) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
+        let switch = Arc::clone(&is_failing);
+        let url = speaking(&server, move |command| {
+            if fails(command) && command[0] != "GET" && switch.swap(false, SeqCst) {
+                refuse(command, "ERR upstream failure");
+            }
+        });
+        let lock = connect(&(url.await + "?grace=1m")).await.lock("a");
+        cycle(&lock).await;
+        server.cli(&["SCRIPT", "FLUSH"]);
+        server.cli(&["FLUSHALL"]);
+        is_failing.store(true, SeqCst);
+        lock.try_acquire().await.unwrap_err();
+        let error = lock.try_acquire().await.unwrap_err();
+        assert_error(&error, ErrorKind::Unavailable, "has restarted");
+    }
+}
+
 /// As on ElastiCache Serverless.
 #[tokio::test]
 async fn permissions_are_checked_where_every_script_needs_a_key() {

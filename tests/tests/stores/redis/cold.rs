@@ -144,6 +144,21 @@ async fn a_crash_right_after_a_period_begins_another() {
 }
 
 #[tokio::test]
+async fn a_restart_in_a_period_begins_another() {
+    let mut server = cold();
+    let url = url(&server, APP, "?grace=1m");
+    assert!(is_paused(&Peer::join(&url).await).await);
+    let first = server.cli(&["GET", EPOCH_KEY]);
+    server.cli(&["SAVE"]);
+    server.kill();
+    // A period that is younger than a second may be a rival's on the same process.
+    sleep(Duration::from_millis(1100)).await;
+    server.start_again(Data::Kept);
+    assert!(is_paused(&Peer::join(&url).await).await);
+    assert_ne!(server.cli(&["GET", EPOCH_KEY]), first);
+}
+
+#[tokio::test]
 async fn a_server_that_refuses_to_load_scripts_pauses_once() {
     let server = cold();
     require_redis_7(&server, "to deny a subcommand");
@@ -210,6 +225,9 @@ async fn a_client_that_cannot_see_a_period_goes_on_and_leaves_the_server_cold() 
         server.cli(&["CONFIG", "RESETSTAT"]);
         peer.take("a").await;
         assert_eq!(calls_of(&server, &["eval", "evalsha"]), 1, "{rules}");
+        server.cli(&["DEL", "lock:a"]);
+        Peer::join(&url(&server, APP, "")).await.take("a").await;
+        assert_eq!(calls_of(&server, &["eval"]), 0, "a new connection, {rules}");
         let other = Peer::join(&url(&server, "", "?prefix=other:")).await;
         assert!(is_paused(&other).await, "{rules}");
     }

@@ -19,15 +19,21 @@ use super::{
     epoch::Epoch,
     grace::{Knowledge, micros},
 };
-use crate::backend::{
-    Failure,
-    redis::{
-        config::Config,
-        connection::{Connection, Fault},
-        reply::string,
-        script::{Call, EPOCH},
+use crate::{
+    backend::{
+        Failure,
+        redis::{
+            config::Config,
+            connection::{Connection, Fault},
+            reply::string,
+            script::{Call, EPOCH},
+        },
     },
+    error::ErrorKind,
 };
+
+/// How long a server can look cold after its first use, because the mark of its period is on its way.
+const MARK_DELAY: Duration = Duration::from_secs(1);
 
 /// What the handshake has read of the script cache and the epoch key.
 #[derive(Clone, Debug, Default)]
@@ -118,41 +124,66 @@ impl Connection {
             // A server that has refused the mark must not get one period after another.
             cache.is_cold &= !(grace.lacks_mark.load(SeqCst) && grace.has_recent_period());
         }
-        let call = self.epoch_call(slot, purpose, cache.is_cold, &knew, silence);
-        let reply = match self.send_as_it_is(&call).await {
+        let call = |span| self.epoch_call(slot, purpose, cache.is_cold, span, &knew, silence);
+        let Some(age) = self.adopt_epoch(slot, &call(grace.config.grace)).await? else {
+            return Ok(false);
+        };
+        self.fill_cache(cache).await.map_err(unsent)?;
+        // This server takes marks, and had none. So a period of that age was a former process's.
+        if cache.is_cold
+            && age > MARK_DELAY
+            && grace.period().is_some()
+            && !grace.lacks_mark.load(SeqCst)
+        {
+            self.adopt_epoch(slot, &call(MARK_DELAY)).await?;
+        }
+        Ok(cache.is_told)
+    }
+
+    /// Sends that `call` of `epoch.lua`. Returns the time since the first use, if the script has run.
+    async fn adopt_epoch(&self, slot: u16, call: &Call) -> Result<Option<Duration>, Fault> {
+        let grace = &self.grace;
+        let has_worked = matches!(grace.knowledge(), Knowledge::Read(_));
+        let reply = match self.send_as_it_is(call).await {
             // The key's slot is being migrated, so this call goes without. The next one asks again.
-            Err(fault) if fault.is_elsewhere() => return Ok(false),
-            reply => self.unless_refused(reply)?,
+            Err(fault) if fault.is_elsewhere() => return Ok(None),
+            reply => self.unless_refused(reply, has_worked)?,
         };
         let Some((epoch, run)) = Epoch::of_script(&reply, grace.config.clock.now()) else {
             grace.is_blind.store(true, SeqCst);
             grace.set_knowledge(Knowledge::Refused);
-            return Ok(false);
+            return Ok(None);
         };
+        let age = epoch.age();
         grace.set_process(slot, run.or_else(|| self.server.run.clone()));
         grace.set_knowledge(Knowledge::Read(epoch));
-        self.fill_cache(cache).await.map_err(unsent)?;
-        Ok(cache.is_told)
+        Ok(Some(age))
     }
 
     async fn ask_cache(&self) -> Result<Cache, Fault> {
         let reply = self.ask(&Cache::question(&self.grace.config)).await;
-        Ok(Cache::read(&self.unless_refused(reply)?))
+        let has_worked = !self.grace.is_blind();
+        Ok(Cache::read(&self.unless_refused(reply, has_worked)?))
     }
 
     /// `reply`, or nil if an ACL or a proxy forbids its command. Locks then still work, and `doctor`
-    /// reports the risk. An outage must not pass for that.
-    fn unless_refused(&self, reply: Result<Value, Fault>) -> Result<Value, Fault> {
-        match reply.map_err(Failure::from) {
-            Ok(reply) => Ok(reply),
-            Err(failure) if failure.is_transient() || self.is_broken() => {
-                Err(unsent(failure.into()))
-            }
-            Err(failure) => {
-                tracing::debug!(%failure, "locks may not survive a restart or a failover");
-                Ok(Value::Nil)
-            }
+    /// reports the risk. An outage must not pass for that, and a proxy reports one in words of its own.
+    /// So an unknown error is no refusal if the command `has_worked` on this connection.
+    fn unless_refused(
+        &self,
+        reply: Result<Value, Fault>,
+        has_worked: bool,
+    ) -> Result<Value, Fault> {
+        let failure = match reply {
+            Ok(reply) => return Ok(reply),
+            Err(fault) => Failure::from(fault),
+        };
+        let is_unknown = failure.kind() == ErrorKind::Protocol;
+        if failure.is_transient() || self.is_broken() || is_unknown && has_worked {
+            return Err(failure.unsent().into());
         }
+        tracing::debug!(%failure, "locks may not survive a restart or a failover");
+        Ok(Value::Nil)
     }
 
     /// Loads the mark of a period that has begun, or the acquire scripts if none is running.
@@ -206,7 +237,7 @@ impl Connection {
     async fn preview_epoch(&self) -> Result<Option<(Epoch, Option<String>)>, Fault> {
         let config = &self.grace.config;
         let slot = config.shard.lowest_slot.load(SeqCst);
-        let call = self.epoch_call(slot, "read", false, "", Duration::ZERO);
+        let call = self.epoch_call(slot, "read", false, config.grace, "", Duration::ZERO);
         match self.send_as_it_is(&call).await {
             Ok(reply) => Ok(Epoch::of_script(&reply, config.clock.now())),
             Err(Fault::Refused(_)) => Ok(None),
@@ -219,6 +250,7 @@ impl Connection {
         slot: u16,
         purpose: &str,
         is_cold: bool,
+        cold_for: Duration,
         knew: &str,
         silence: Duration,
     ) -> Call {
@@ -226,7 +258,7 @@ impl Connection {
         Call::new(&EPOCH, &[config.prefix().epoch(slot)])
             .arg(purpose)
             .number(is_cold.into())
-            .number(micros(config.grace))
+            .number(micros(cold_for))
             .arg(knew)
             .number(micros(silence))
     }

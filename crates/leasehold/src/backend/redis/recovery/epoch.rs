@@ -64,9 +64,14 @@ impl Epoch {
         self.value.split('@').next().filter(|it| *it != "0")
     }
 
+    /// The time from the first use until the key was read.
+    pub(super) const fn age(&self) -> Duration {
+        Duration::from_micros(self.server_time - self.first_use)
+    }
+
     /// When a grace period of this `length` has certainly ended, if there is one.
     pub(super) fn grace_end(&self, length: Duration) -> Option<Instant> {
-        let left = length.checked_sub(Duration::from_micros(self.server_time - self.first_use))?;
+        let left = length.checked_sub(self.age())?;
         self.follows.then(|| self.received.after(left))
     }
 

@@ -129,7 +129,7 @@ impl Grace {
             is_over: AtomicBool::new(router.recovery.is_none()),
             lacks_scripts: AtomicBool::new(sighting.cache.lacks_scripts),
             lacks_mark: AtomicBool::new(false),
-            is_blind: AtomicBool::new(false),
+            is_blind: AtomicBool::new(!sighting.cache.is_told),
             heard: Arc::default(),
             is_rolled_back: watch::Sender::new(false),
             reclaiming: Mutex::default(),

@@ -13,7 +13,7 @@
 -- ARGV[1]  purpose  `write` before a request about a lock; `late` before the late start of a job,
 --                   which another host may have run; `read` to change nothing
 -- ARGV[2]  cold     1 if the server's script cache has just shown that its process is new
--- ARGV[3]  grace    the length of the period, in microseconds
+-- ARGV[3]  span     for how many microseconds after its first use a process can still be cold
 -- ARGV[4]  knew     the run id of the process that this client last knew; may be empty
 -- ARGV[5]  silence  microseconds since that process last answered
 --
@@ -42,7 +42,7 @@ local has_ids = run and was and was ~= '0'
 local is_other = has_ids and was ~= run
 local knew_other = run and knew ~= '' and knew ~= run
 
--- Without both run ids, a cold server whose period is over is another process.
+-- Without both run ids, a server that is still cold after that span is another process.
 if not was or is_other or not has_ids and is_cold and now - start > tonumber(ARGV[3]) then
   start, follows = now, '0'
 end
