@@ -126,12 +126,7 @@ pub(super) async fn run(
         return Ok(if is_late_loss { Exit::YES } else { exit });
     }
     if is_outage {
-        problem.message = format!(
-            "the job {} was not run on this host, and may have run on another: {problem}",
-            output::word(&run.name)
-        );
-        let hint = || "see leasehold jobs when the store is back".into();
-        problem.hint.get_or_insert_with(hint);
+        explain_outage(&mut problem, &run.name);
     }
     if let Some(cron) = cron.filter(|_| has_given_up && !last && !run.schedule.no_record)
         && let Ok(occurrence) = cron.occurrence_of_call(began)
@@ -147,6 +142,15 @@ pub(super) async fn run(
         }
     }
     Err(problem)
+}
+
+fn explain_outage(problem: &mut Problem, job: &str) {
+    problem.message = format!(
+        "the job {} was not run on this host, and may have run on another: {problem}",
+        output::word(job)
+    );
+    let hint = || "see leasehold jobs when the store is back".into();
+    problem.hint.get_or_insert_with(hint);
 }
 
 /// The minute since 1970, and the time to its end.
