@@ -38,6 +38,7 @@ fn object(capabilities: &Capabilities) -> String {
         .trim_start_matches("Capabilities {")
         .trim_end_matches('}');
     let pairs = fields.split(',').filter_map(|field| field.split_once(':'));
+    let pairs = pairs.filter(|(_, value)| value.trim() != "None");
     let pairs = pairs.map(|(name, value)| match value.trim() {
         value if value.starts_with(char::is_numeric) && value.ends_with(char::is_alphabetic) => {
             format!("\"{}\": \"{value}\"", name.trim())
