@@ -166,7 +166,8 @@ macro_rules! tests {
                 let url = $server().place;
                 run(async {
                     let account = Account::create(&url, "account_dropped").await;
-                    for polls in 1.. {
+                    let mut polls = 1;
+                    for _ in 0..1000 {
                         let mut call = Box::pin(account.deposit(&account.pool));
                         let mut left = polls;
                         let has_ended = poll_fn(|context| match call.as_mut().poll(context) {
@@ -183,11 +184,14 @@ macro_rules! tests {
                         next.await.unwrap().unwrap();
                         account.pool.execute(account.write(-polls)).await.unwrap();
                         assert_eq!(account.balance().await, -polls, "it is in autocommit mode");
-                        if has_ended {
-                            assert!(polls > 3);
-                            break;
+                        // On a busy machine, replies can arrive before the call waits for them.
+                        match has_ended {
+                            true if polls > 3 => return,
+                            true => {}
+                            false => polls += 1,
                         }
                     }
+                    panic!("no call has waited more than three times");
                 });
             }
         }

@@ -1,6 +1,10 @@
 //! `--allow-overlap`, for `run --cron` and for a line.
 
-use leasehold_testkit::{on_deployments, platform::require_linux, servers::RedisServer};
+use leasehold_testkit::{
+    on_deployments,
+    platform::require_linux,
+    servers::{Data, RedisServer},
+};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -154,9 +158,11 @@ fn a_blocked_line_and_one_that_waits_for_its_background_process_name_the_option(
 
 #[test]
 fn an_occurrence_that_a_restart_has_left_unconfirmed_gets_no_advice_about_overlaps() {
-    let server = RedisServer::start_with(&["--appendonly", "no"]);
-    // The key of an earlier process makes this one a restarted server.
+    let mut server = RedisServer::start_with(&["--appendonly", "no"]);
+    // A snapshot with the key of an earlier process shows that later writes may be lost.
     server.cli(&["SET", "lock:{3560}~fence:epoch", "earlier@1@0@0"]);
+    server.cli(&["SAVE"]);
+    server.restart(Data::Kept);
     let schedule = minutes_ago(5);
     let options = ["--cron", &schedule, "--timezone=UTC", "-c", "true"];
     let said = Store::at(&server.url()).ask(["run", "job"].into_iter().chain(options));
