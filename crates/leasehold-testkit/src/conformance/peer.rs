@@ -9,7 +9,7 @@ use leasehold::{
     },
     random::Random,
 };
-use leasehold_core::Label;
+use leasehold_core::{Label, acquisition::DOUBTED};
 use tokio::time::{Instant, timeout};
 
 use super::Store;
@@ -280,7 +280,8 @@ impl Peer {
     }
 
     /// Waits until the exclusive waiter `request` is notified of its turn, and returns its fencing
-    /// token without another attempt. An event that grants the lock must repeat the number `seq`.
+    /// token without another attempt. An event that grants the lock must repeat the number `seq`,
+    /// unless the store doubts it.
     pub async fn notified_of_turn(&mut self, request: &Request, seq: u32) -> FencingToken {
         if self.claims_its_turn() {
             let owner = request.owner.clone();
@@ -290,7 +291,7 @@ impl Peer {
             return holder.token.expect("a holder has a token");
         }
         let (token, repeated) = self.granted_by_event(&request.owner).await;
-        assert_eq!(repeated, seq);
+        assert!([seq, DOUBTED].contains(&repeated), "{repeated} for {seq}");
         token
     }
 
