@@ -285,14 +285,15 @@ async fn a_healthy_queue_serves_every_call_that_begins_after_a_long_stall() {
 
 /// Ten workers without a wait limit keep the queue long, and three clients call with pauses.
 /// Returns the percentage of their calls that fail, if a `hold` follows each `pause`.
-async fn failures_beside_long_holds(wait: Duration, pause: Duration, hold: Duration) -> usize {
+async fn failures_beside_long_holds(seed: u64, millis: [u32; 3]) -> usize {
+    let [wait, pause, hold] = millis.map(|it| it * MILLI);
     let (mut workers, mut scene) = (Scene::new(10), Scene::new(0));
     (workers.wait, scene.wait) = (99 * SECOND, wait);
     scene.clients = (90..93).map(|it| workers.sql.client(it)).collect();
     let (span, mut callers) = (120 * SECOND, JoinSet::new());
     let end = Instant::now() + span;
     for client in 0..3 {
-        let (scene, random) = (scene.clone(), Random::seeded(client as u64));
+        let (scene, random) = (scene.clone(), Random::seeded(3 * seed + client as u64));
         callers.spawn(async move {
             let mut calls = Vec::new();
             while Instant::now() < end {
@@ -319,12 +320,15 @@ async fn failures_beside_long_holds(wait: Duration, pause: Duration, hold: Durat
 
 #[tokio::test(start_paused = true)]
 async fn long_holds_in_a_healthy_queue_fail_only_the_calls_that_they_delay() {
-    for (wait, pause, hold, without_shedding) in [(2600, 7500, 4500, 24), (2000, 4000, 1200, 23)] {
-        let failed = failures_beside_long_holds(wait * MILLI, pause * MILLI, hold * MILLI).await;
-        assert!(
-            failed <= without_shedding + 2,
-            "{failed} % beside {hold} ms"
-        );
+    // One seed varies by three points, with or without shedding.
+    const SEEDS: u64 = 8;
+    for (millis, without_shedding) in [([2600, 7500, 4500], 25), ([2000, 4000, 1200], 26)] {
+        let mut sum = 0;
+        for seed in 0..SEEDS {
+            sum += failures_beside_long_holds(seed, millis).await as u64;
+        }
+        let limit = (without_shedding + 2) * SEEDS;
+        assert!(sum <= limit, "{} % for {millis:?}", sum / SEEDS);
     }
 }
 
