@@ -6,12 +6,13 @@
 use std::{thread, time::Duration};
 
 use leasehold_testkit::{
+    checker::{Check, Violation},
     servers::{Data, RedisCluster, RedisServer, SentinelSet},
     sim::dice::Dice,
 };
 use leasehold_tests::chaos::{Actors, Workload, now};
 
-use super::rollbacks::check_history;
+use super::rollbacks::check_history_except;
 use crate::common::ACTOR;
 
 /// All names are in one slot of a cluster, and have the default TTL.
@@ -46,10 +47,22 @@ fn progress(actors: &mut Actors, grants: usize) {
     actors.wait_for_grants(before + grants);
 }
 
+/// A rollback restores a reader or a permit whose client has exited, and others join it under its old
+/// token. The manual names this exception.
+fn is_restored_phase(violation: &Violation) -> bool {
+    let later = violation.seen.rsplit("; then ").next().unwrap();
+    violation.check == Check::TokenOrder && !later.contains("(Exclusive)")
+}
+
+/// The test kit loads the acquire scripts into each server, but no real replica has them.
+fn flush_scripts(server: &RedisServer) {
+    server.cli(&["SCRIPT", "FLUSH"]);
+}
+
 fn check(mut actors: Actors) {
     let errors = actors.stop().iter();
     let losses = Vec::from_iter(errors.filter(|it| it.starts_with("error Lost")).cloned());
-    check_history(actors);
+    check_history_except(actors, is_restored_phase);
     assert!(losses.is_empty(), "{losses:#?}");
 }
 
@@ -120,6 +133,10 @@ fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
     ] {
         set.tell_all(&["SENTINEL", "SET", "main", name, millis]);
     }
+    // Only one stands for election, because a split vote would delay the failover for six minutes.
+    set.tell_all(&["SENTINEL", "SET", "main", "quorum", "4"]);
+    set.tell(&["SENTINEL", "SET", "main", "quorum", "2"]);
+    (0..3).for_each(|index| flush_scripts(set.server(index)));
     fail_over_ten_times(&set.url(), || {
         let former = set.primary();
         set.kill_primary();
@@ -134,6 +151,7 @@ fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
 #[ignore = "deep: a cluster waits 15 s before each failover"]
 fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_a_cluster() {
     let mut cluster = RedisCluster::start();
+    (0..6).for_each(|index| flush_scripts(cluster.server(index)));
     fail_over_ten_times(&cluster.url(), || {
         // A restarted server has the test kit's timeout again.
         for server in (0..6).map(|index| cluster.server(index)) {

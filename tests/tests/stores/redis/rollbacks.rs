@@ -2,7 +2,12 @@
 
 use std::path::Path;
 
-use leasehold_testkit::{checker::Check, history::What, servers::Data, sim::dice::Dice};
+use leasehold_testkit::{
+    checker::{Check, Violation},
+    history::What,
+    servers::Data,
+    sim::dice::Dice,
+};
 use leasehold_tests::chaos::{Actors, Workload, assert_none, now};
 use tokio::runtime::Runtime;
 
@@ -20,12 +25,16 @@ pub(super) const EVERY_TYPE: Workload = Workload {
 };
 
 /// Fails on any violation, and prints how many holders were stopped.
-pub(crate) fn check_history(mut actors: Actors) {
+pub(crate) fn check_history(actors: Actors) {
+    check_history_except(actors, |_| false);
+}
+
+pub(super) fn check_history_except(mut actors: Actors, is_accepted: fn(&Violation) -> bool) {
     // A task with timed holds learns of a loss from its release.
     let errors = actors.stop();
     let is_loss = |it: &&String| it.starts_with("error Lost");
     let (failed, stopped) = (errors.len(), errors.iter().filter(is_loss).count());
-    let (history, violations) = actors.finish(&Runtime::new().unwrap(), now());
+    let (history, mut violations) = actors.finish(&Runtime::new().unwrap(), now());
     let count = |is: fn(&What) -> bool| history.iter().filter(|it| is(&it.what)).count();
     let holds = count(|it| matches!(it, What::Granted { .. }));
     let overlaps = violations.iter().filter(|it| it.check == Check::Overlap);
@@ -34,6 +43,9 @@ pub(crate) fn check_history(mut actors: Actors) {
         std::thread::current().name().unwrap_or_default(),
         overlaps.count()
     );
+    for accepted in violations.extract_if(.., |it| is_accepted(it)) {
+        eprintln!("accepted: {}", accepted.seen);
+    }
     assert_none(&violations, &history, Path::new(HISTORIES));
 }
 
