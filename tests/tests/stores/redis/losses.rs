@@ -76,6 +76,8 @@ async fn a_newcomer_learns_of_a_loss_that_is_dated_while_it_waits() {
     assert!(is_paused(&newcomer).await);
     retry("a connection", || idle.redis.ping(CallContext::NORMAL)).await;
     assert!(is_paused(&idle).await);
+    // This loads the acquire scripts, whose absence would make the newcomer read the epoch anyway.
+    assert!(lost_before(&idle).await.is_some());
     assert!(lost_before(&newcomer).await.is_some());
 }
 

@@ -179,7 +179,8 @@ async fn wait_for_a_long_period<S: Replicated>(mut servers: S) {
     let began = Instant::now();
     let standby = servers.promote();
     let client = connect_with_defaults(&format!("{standby}?grace=20s")).await;
-    lock_and_release(&client, "x").await;
+    let guard = client.lock("x").with_wait(LONG).acquire().await.unwrap();
+    guard.release().await.unwrap();
     assert!(began.elapsed() >= Duration::from_secs(20));
 }
 
