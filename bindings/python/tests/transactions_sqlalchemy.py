@@ -181,7 +181,12 @@ class SqlAlchemy(Bank):
                 with self.locks.lock("a"):
                     session.execute(update, execution_options={})
                 session.commit()
-        self.assertEqual(self.balance(), 102)
+            with self.locks.lock("a"):
+                session.get(Account, 7).balance += 50
+            with self.locks.lock("a"):
+                session.connection().execute(DEPOSIT)
+            session.commit()
+        self.assertEqual(self.balance(), 153)
 
     def test_a_later_block_can_discard_its_own_change(self):
         with Session(self.engine) as session:

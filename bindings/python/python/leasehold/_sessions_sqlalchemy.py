@@ -41,6 +41,9 @@ def _use(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
 
 def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
     """A claim on this connection covers the session's changes too."""
+    # The caller may write on it, and a later flush would overwrite that.
+    if _earlier_changes(session):
+        session.flush()
     connection = _use(method, session, *args, **kwargs)
     if (changes := sessions.find(session)) and (root := connection.get_transaction()):
         changes.roots.add(roots.of(root))
