@@ -84,7 +84,8 @@ impl Connection {
         let is_news = match &self.grace.knowledge() {
             _ if matches!(value, Value::ServerError(_)) => false,
             Knowledge::Unknown => true,
-            Knowledge::Refused => false,
+            // The refusal may have been a proxy's error during a failover.
+            Knowledge::Refused => string(value).is_some(),
             Knowledge::Read(epoch) => string(value) != Some(&epoch.value),
         };
         match is_news {
@@ -128,13 +129,11 @@ impl Connection {
         let Some(age) = self.adopt_epoch(slot, &call(grace.config.grace)).await? else {
             return Ok(false);
         };
+        // The period may end while the mark is loaded.
+        let was_in_period = grace.period().is_some();
         self.fill_cache(cache).await.map_err(unsent)?;
         // This server takes marks, and had none. So a period of that age was a former process's.
-        if cache.is_cold
-            && age > MARK_DELAY
-            && grace.period().is_some()
-            && !grace.lacks_mark.load(SeqCst)
-        {
+        if cache.is_cold && age > MARK_DELAY && was_in_period && !grace.lacks_mark.load(SeqCst) {
             self.adopt_epoch(slot, &call(MARK_DELAY)).await?;
         }
         Ok(cache.is_told)
