@@ -1,10 +1,6 @@
 //! Where the server is and how to talk to it.
 
-use std::{
-    fmt, slice,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{fmt, slice, sync::Arc, time::Duration};
 
 use leasehold_core::register::GracePeriod;
 
@@ -234,7 +230,7 @@ impl Config {
 
     /// The key in which this primary records its process.
     pub(super) fn epoch_key(&self) -> String {
-        self.prefix.epoch(self.shard.lowest_slot.load(SeqCst))
+        self.prefix.epoch(self.shard.slot())
     }
 
     pub(super) async fn current_password(&self) -> Result<Option<String>, Failure> {

@@ -1,6 +1,11 @@
 //! Where a server listens, and who knows which server it is.
 
-use std::{fmt, path::PathBuf, sync::atomic::AtomicU16, time::Duration};
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::atomic::{AtomicU16, Ordering},
+    time::Duration,
+};
 
 use crate::backend::common::password::Password;
 
@@ -28,6 +33,13 @@ pub(super) enum Topology {
 #[derive(Debug, Default)]
 pub(super) struct Shard {
     pub(super) lowest_slot: AtomicU16,
+}
+
+impl Shard {
+    /// The slot of its epoch key.
+    pub(super) fn slot(&self) -> u16 {
+        self.lowest_slot.load(Ordering::SeqCst)
+    }
 }
 
 /// Those that watch a primary and its replicas.

@@ -245,9 +245,7 @@ impl SlotMap {
         let address = self.read(slot, there);
         let mut map = self.map.lock();
         // Until the next poll, it is taken for the successor of the slot's last owner.
-        let former = map
-            .owner(slot)
-            .map(|it| it.shard.lowest_slot.load(Ordering::SeqCst));
+        let former = map.owner(slot).map(|it| it.shard.slot());
         let lowest = former.unwrap_or(slot);
         let number = map.place(&address, |address| self.connect(address, lowest));
         if let Some(owner) = map.owners.get_mut(usize::from(slot)) {

@@ -112,7 +112,7 @@ impl Connection {
     /// task is not polled would delay the renewals.
     async fn write_epoch(&self, purpose: &str, asks_cache: bool) -> Result<bool, Fault> {
         let grace = &self.grace;
-        let slot = grace.config.shard.lowest_slot.load(SeqCst);
+        let slot = grace.config.shard.slot();
         // Before any request, whose reply may come from a successor.
         let (knew, silence) = grace.last_known(slot).unwrap_or_default();
         let mut cache = Cache::default();
@@ -131,7 +131,7 @@ impl Connection {
         };
         // The period may end while the mark is loaded.
         let was_in_period = grace.period().is_some();
-        self.fill_cache(cache).await.map_err(unsent)?;
+        (self.fill_cache(cache, was_in_period).await).map_err(unsent)?;
         // This server takes marks, and had none. So a period of that age was a former process's.
         if cache.is_cold && age > MARK_DELAY && was_in_period && !grace.lacks_mark.load(SeqCst) {
             self.adopt_epoch(slot, &call(MARK_DELAY)).await?;
@@ -186,9 +186,9 @@ impl Connection {
     }
 
     /// Loads the mark of a period that has begun, or the acquire scripts if none is running.
-    async fn fill_cache(&self, cache: Cache) -> Result<(), Fault> {
+    async fn fill_cache(&self, cache: Cache, is_in_period: bool) -> Result<(), Fault> {
         let grace = &self.grace;
-        if grace.period().is_some() {
+        if is_in_period {
             if cache.is_cold {
                 let replies = self.ask_all(&cache::load_mark(&grace.config)).await?;
                 let is_cold = replies.last().is_some_and(|it| Cache::read(it).is_cold);
@@ -235,7 +235,7 @@ impl Connection {
     /// What `epoch.lua` would write for a client that knows nothing, and the run id that it is told.
     async fn preview_epoch(&self) -> Result<Option<(Epoch, Option<String>)>, Fault> {
         let config = &self.grace.config;
-        let slot = config.shard.lowest_slot.load(SeqCst);
+        let slot = config.shard.slot();
         let call = self.epoch_call(slot, "read", false, config.grace, "", Duration::ZERO);
         match self.send_as_it_is(&call).await {
             Ok(reply) => Ok(Epoch::of_script(&reply, config.clock.now())),

@@ -140,7 +140,7 @@ impl Grace {
         let run = server.run.as_deref();
         let is_successor = run.is_some_and(|run| !this.recognize(recovery, run));
         this.hear(now);
-        let slot = config.shard.lowest_slot.load(SeqCst);
+        let slot = config.shard.slot();
         this.is_rolled_back
             .send_replace(recovery.releases.is_unfinished(slot));
         let epoch = sighting.epoch.as_ref();
@@ -160,7 +160,7 @@ impl Grace {
     /// Adopts the process `run`, unless this client last knew another one in its place. A server that
     /// has lost all its data looks like a new one, so only such a client can tell of the loss.
     fn recognize(&mut self, recovery: &Recovery, run: &str) -> bool {
-        let slot = self.config.shard.lowest_slot.load(SeqCst);
+        let slot = self.config.shard.slot();
         let mut processes = recovery.processes.lock();
         let known = processes.entry(slot).or_insert_with(|| Process {
             run: run.into(),

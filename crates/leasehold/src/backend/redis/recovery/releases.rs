@@ -6,7 +6,6 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     future::pending,
-    sync::atomic::Ordering::SeqCst,
 };
 
 use leasehold_core::{Instant, Mode};
@@ -78,7 +77,7 @@ impl Connection {
             drop(is_rolled_back.wait_for(|it| *it).await);
             self.grace.is_rolled_back.send_replace(false);
             let releases = &recovery.releases;
-            let slot = self.grace.config.shard.lowest_slot.load(SeqCst);
+            let slot = self.grace.config.shard.slot();
             releases.unfinished.lock().insert(slot);
             if self.repeat(releases).await.is_ok() {
                 releases.unfinished.lock().remove(&slot);
