@@ -90,12 +90,14 @@ impl Attachment {
     }
 
     /// The runtime on which the client renews its leases by default; `None` for the caller's.
+    #[doc(hidden)] // for the tests
     #[must_use]
     pub fn runtime(&self) -> Option<Handle> {
         self.placement.runtime(&self.clock)
     }
 
     /// A new descriptor, if the store [binds leases to processes](Self::with_session).
+    #[doc(hidden)] // for the tests
     #[cfg(unix)]
     #[must_use]
     pub fn session(&self) -> Option<OwnedFd> {

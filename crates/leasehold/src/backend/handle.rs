@@ -73,8 +73,7 @@ impl ClientHandle {
 
     /// [`Demand::Holding`] if the client has a valid guard, whose lock a crash could lose, and otherwise
     /// [`Demand::Nothing`].
-    #[must_use]
-    pub fn stake(&self) -> Demand {
+    pub(crate) fn stake(&self) -> Demand {
         self.owners().map_or(Demand::Nothing, |it| it.stake())
     }
 
@@ -93,14 +92,12 @@ impl ClientHandle {
 
     /// How many calls the application has made, not counting the client's retries and polls. A store
     /// that backs off after a refused login tries again when this rises.
-    #[must_use]
-    pub fn calls(&self) -> u64 {
+    pub(crate) fn calls(&self) -> u64 {
         self.state.calls.load(SeqCst)
     }
 
     /// Whether the client has been dropped, and has nothing left to release.
-    #[must_use]
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         let owners = self.state.owners.get();
         owners.is_some_and(|it| it.strong_count() == 0)
     }
