@@ -86,6 +86,14 @@ fn good_stores_have_no_complaint() {
 }
 
 #[test]
+fn the_grace_period_of_a_new_redis_is_no_latency() {
+    let server = redis(&[]);
+    server.cli(&["SCRIPT", "FLUSH"]);
+    let said = Store::at(&server.url()).ask(["doctor", "--json"]);
+    assert_eq!(complaints(&said), [""; 0]);
+}
+
+#[test]
 fn each_fault_of_a_redis_is_found_with_its_fix() {
     let evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-ttl"];
     for (settings, topic, fix) in [
