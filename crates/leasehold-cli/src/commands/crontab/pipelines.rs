@@ -18,8 +18,9 @@ const SINKS: [&str; 14] = [
     "pixz", "tee", "xz", "zstd",
 ];
 /// In a healthy pipeline, they can fail, or end another command with SIGPIPE.
-const UNRELIABLE: [&str; 10] = [
-    "cmp", "diff", "egrep", "fgrep", "grep", "head", "pgrep", "rg", "yes", "zgrep",
+const UNRELIABLE: [&str; 14] = [
+    "awk", "cmp", "diff", "egrep", "fgrep", "gawk", "grep", "head", "mawk", "pgrep", "rg", "sed",
+    "yes", "zgrep",
 ];
 
 /// Whether a command can fail unnoticed in a pipeline of `command`, or of a script in its `-c`.
@@ -58,7 +59,8 @@ pub(super) fn shell_for_pipefail<'a>(command: &str, shell: &'a str) -> Option<&'
     }
 }
 
-/// Only dash's `echo` expands backslashes, and only bash has these variables and lists in braces.
+/// Only dash's `echo` expands backslashes, and only bash has these variables, lists in braces,
+/// and a `time` that lacks the options of the program.
 fn differs_in_bash(command: &str) -> bool {
     const VARIABLES: [&str; 5] = ["$EUID", "$HOSTNAME", "$RANDOM", "$SECONDS", "$UID"];
     let unbraced = command.replace("${", "$");
@@ -67,6 +69,7 @@ fn differs_in_bash(command: &str) -> bool {
         inside.is_some_and(|it| it.0.contains(',') || it.0.contains(".."))
     };
     command.contains('\\') && words(command).any(|it| it == "echo")
+        || words(command).any(|it| it == "time")
         || VARIABLES.iter().any(|it| unbraced.contains(it))
         || words(&without_quoted(&unbraced)).any(is_list)
 }
