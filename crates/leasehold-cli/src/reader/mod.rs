@@ -3,12 +3,14 @@
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
+use futures_util::StreamExt;
 use leasehold::{Client, Error, JobPause, JobRecord, Overview, Status, backend::Failure};
 use tokio::sync::mpsc;
 
 pub(crate) use self::changes::{Change, What};
 use self::changes::{Seen, compare};
 use crate::{
+    concurrent::in_order,
     duration,
     time::{CLOCK, Instant},
 };
@@ -175,7 +177,7 @@ impl Reader {
         })
     }
 
-    /// Reads each lock whose lease is about to run out, one at a time, until a read fails.
+    /// Reads each lock whose lease is about to run out, until a read fails.
     async fn follow_expiring(&mut self) {
         let mut reads = Vec::new();
         for (name, seen) in &self.last {
@@ -183,14 +185,19 @@ impl Reader {
             reads.extend(due.map(|read| (read, name.clone())));
         }
         reads.sort_by_key(|(read, _)| read.start);
-        for (read, name) in reads {
+        let client = &self.client;
+        let mut reads = in_order(reads.into_iter().map(|(read, name)| async move {
             CLOCK.sleep_until(read.start).await;
-            let at = CLOCK.now();
-            if let Some(seen) = self.last.get_mut(&name).filter(|_| at < read.end) {
-                let Ok(lock) = self.client.inspect(&name).await else {
-                    return;
-                };
-                seen.note_time_left(&lock.holders, at..CLOCK.now());
+            let at = Some(CLOCK.now()).filter(|at| *at < read.end)?;
+            Some((client.inspect(&name).await, at..CLOCK.now(), name))
+        }));
+        while let Some(read) = reads.next().await {
+            match read {
+                Some((Ok(lock), span, name)) if let Some(seen) = self.last.get_mut(&name) => {
+                    seen.note_time_left(&lock.holders, span);
+                }
+                Some((Err(_), ..)) => return,
+                _ => {}
             }
         }
     }

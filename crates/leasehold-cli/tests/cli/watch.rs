@@ -1,6 +1,10 @@
 //! `watch`: lines for programs, a table for people.
 
+use std::time::Duration;
+
+use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 use super::{
     kit::{Running, Store, wait_until},
@@ -47,6 +51,27 @@ fn programs_are_told_of_what_happens_in_lines() {
     });
     assert_eq!(events(&watch, "old"), ["held"]);
     assert_eq!(watch.stderr(), "");
+}
+
+#[test]
+#[ignore = "deep: waits for a TTL"]
+fn leases_that_end_together_are_all_reported_as_expired_by_a_distant_store() {
+    let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
+    let proxy = runtime.block_on(Proxy::start(server.address()));
+    proxy.distance(Duration::from_millis(50));
+    let distant = Store::at(&format!("redis://{}", proxy.address()));
+    let watch = distant.start(["watch"]);
+    let names = Vec::from_iter((0..12).map(|it| format!("n{it}")));
+    let lock = runtime
+        .block_on(leasehold::Client::connect(&server.url()))
+        .unwrap();
+    let lock = lock.lock_all(&names).with_ttl(Duration::from_secs(6));
+    let lock = lock.with_renew(leasehold::Renew::Never);
+    let _guards = runtime.block_on(lock.acquire()).unwrap();
+    for name in &names {
+        wait_until("its end is seen", || events(&watch, name).len() == 2);
+        assert_eq!(events(&watch, name)[1], "expired", "{name}");
+    }
 }
 
 #[test]
