@@ -142,9 +142,6 @@ pub(crate) struct CrontabProbe {
     /// When the file was changed, in milliseconds since 1970.
     #[arg(long)]
     pub(crate) modified: u64,
-    /// Cron mails what it prints.
-    #[arg(long)]
-    pub(crate) once: bool,
     /// A job's name, which the store must let this user read.
     #[arg(long)]
     pub(crate) name: Option<String>,

@@ -191,7 +191,10 @@ impl<'a> Children<'a> {
         let spawn = || {
             let mut command =
                 (loaded.settings).child("probe", self.global, self.global.log_format)?;
-            command.args((self.mode == Mode::Once).then_some("--once"));
+            // Cron would mail its warnings every hour, although no job is due.
+            if self.mode == Mode::Once && !self.reporter.says(Level::Info) {
+                command.stderr(Stdio::null());
+            }
             probe::prepare(&mut command, &loaded.crontab, modified);
             command.stdin(Stdio::null()).spawn()
         };

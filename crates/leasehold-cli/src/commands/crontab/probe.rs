@@ -52,12 +52,7 @@ pub(super) async fn run(
         Err(problem) => {
             let message =
                 format!("cannot use the store: {problem}; each job will try again when it is due");
-            let level = if args.once {
-                Level::Info
-            } else {
-                Level::Warning
-            };
-            reporter.say_hinted(level, &message, problem.hint.as_deref());
+            reporter.say_hinted(Level::Warning, &message, problem.hint.as_deref());
         }
     }
     Ok(Exit::YES)

@@ -6,7 +6,7 @@ use leasehold_testkit::{on_deployments, servers::RedisServer};
 use nix::sys::signal::Signal;
 
 use super::{FILE, ask, command, due_now, job, minutes_ago, write};
-use crate::kit::{Running, Store, wait_until};
+use crate::kit::{Running, Store, finish, wait_until};
 
 #[test]
 fn the_foreground_runner_warns_of_a_wrong_password_and_keeps_running_without_a_connection() {
@@ -78,6 +78,17 @@ fn probe(store: &Store) {
     wait_until("the probe has passed", || {
         runner.stderr().contains("is available")
     });
+}
+
+#[test]
+fn under_cron_the_probe_prints_nothing() {
+    let server = RedisServer::start();
+    let store = &Store::at(&server.url());
+    write(store, &job("a", &minutes_ago(120), "true"));
+    let mut runner = command(store, "crontab run --once");
+    let said = finish(runner.args(["--password-command", "touch asked; echo hello >&2; echo a"]));
+    assert!(store.path().join("asked").exists(), "{said:?}");
+    assert_eq!((said.code(), &*said.stderr), (0, ""));
 }
 
 #[test]
