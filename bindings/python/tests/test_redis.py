@@ -39,6 +39,15 @@ class DropIn(unittest.TestCase):
             self.assertTrue(ours.locked() and not ours.owned())
             self.assertRaises(LockError, ours.__enter__)
 
+    def test_the_wait_of_its_client_stands_in_for_blocking_timeout(self) -> None:
+        client = self.enterContext(connect(REDIS, prefix="", wait="50ms"))
+        lock = Lock(self.redis, self.id(), client=client)
+        with ThreadPoolExecutor(1) as pool, client.lock(self.id()):
+            self.assertFalse(pool.submit(lock.acquire).result(TIMEOUT))
+            longer = pool.submit(lock.acquire, blocking_timeout=TIMEOUT)
+            self.assertRaises(TimeoutError, longer.result, 0.5)
+        self.assertTrue(longer.result())
+
     def test_local_token_is_set_whenever_redis_py_sets_it(self):
         for options in [{}, {"lock_class": Lock}, {"lock_class": Lock, "thread_local": False}]:
             lock, rival = (self.redis.lock(self.id(), **options) for _ in range(2))

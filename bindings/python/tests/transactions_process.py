@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from redis.exceptions import LockError
 
 from bank import DEPOSIT, Bank
-from leasehold import Busy, Lost
+from leasehold import Busy, Lost, connect
 from leasehold.redis import AsyncLock, Lock
 from support import REDIS, TIMEOUT, until
 
@@ -136,6 +136,7 @@ class Process(Bank):
         """The waits take half a minute, so all kinds of deadlock run side by side."""
         client, barrier = self.enterContext(redis.from_url(REDIS)), threading.Barrier(6)
         engine = sa.create_engine(self.address, poolclass=sa.NullPool)
+        patient = self.enterContext(connect(self.url, prefix=self.id()))
 
         def write(db, name):
             db.execute(sa.text(f"INSERT INTO fences VALUES ('{name}', 1) ON CONFLICT DO NOTHING"))
@@ -144,7 +145,7 @@ class Process(Bank):
             return self.locks.lock(name, wait=1 if name == "a" else TIMEOUT)
 
         def theirs(name):
-            return Lock(client, name, client=self.locks)
+            return Lock(client, name, client=patient)
 
         def in_opposite_orders(lock, first, second):
             with engine.begin() as db:
@@ -166,7 +167,7 @@ class Process(Bank):
             with engine.begin() as db:
                 write(db, "row")
                 barrier.wait()
-                async with AsyncLock(redis.asyncio.from_url(REDIS), "e", client=self.locks):
+                async with AsyncLock(redis.asyncio.from_url(REDIS), "e", client=patient):
                     pass
 
         with ThreadPoolExecutor(6) as pool:
@@ -178,12 +179,14 @@ class Process(Bank):
                 self.assertEqual(self.locks.list(), [])
             finally:
                 self.locks.close()
+                patient.close()
         none = type(None)
         self.assertEqual(errors[:2] + errors[4:], [none, Busy, none, LockError])
         self.assertIn(LockError, errors[2:4])
 
     def test_without_a_kept_lock_the_replacement_keeps_its_place_beyond_the_default_wait(self):
-        lock = Lock(self.enterContext(redis.from_url(REDIS)), "a", client=self.locks)
+        patient = self.enterContext(connect(self.url, prefix=self.id()))
+        lock = Lock(self.enterContext(redis.from_url(REDIS)), "a", client=patient)
         with ThreadPoolExecutor(2) as pool, self.locks.lock("a"):
             first = pool.submit(lambda: lock.__enter__().__exit__())
             until(lambda: self.locks.inspect("a").waiting)

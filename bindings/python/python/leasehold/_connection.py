@@ -14,7 +14,7 @@ lazy import logging
 from . import _native
 from ._calls import is_exiting, lossy, select
 from ._errors import Error, checked
-from ._types import Event, encode
+from ._types import Duration, Event, encode
 
 _FLUSH_TIMEOUT = 1
 _MAX_PASSWORD_CALLS = 4
@@ -56,6 +56,11 @@ class Connection:
                 **{it: self._defaults[it] for it in keys if options.get(it) is None},
             }
         return client, checked(getattr(client, kind)(*arguments, encode(options)))
+
+    @property
+    def wait(self) -> Duration | None:
+        """The option `wait`, if the client has it."""
+        return self._defaults["wait"]
 
     def ready(self) -> _native.Client:
         """The native client, for a call to the store."""

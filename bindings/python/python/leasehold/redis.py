@@ -101,9 +101,11 @@ class _Base:
         if token is not None:
             raise Invalid("a custom token is not supported: use into_lease() and adopt()")
         limit = self.blocking_timeout if limit is None else limit
-        limit = math.inf if limit is None else max(limit, 0)
         limit = limit if (self.blocking if blocking is None else blocking) else 0
-        options = LockOptions(wait=limit, check_transaction=self._check_transaction)
+        default = self._own_client._connection.wait if self._own_client else None
+        default = math.inf if default is None else default
+        options = LockOptions(check_transaction=self._check_transaction)
+        options["wait"] = default if limit is None else max(limit, 0)
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout
         elif self.timeout:
@@ -111,7 +113,7 @@ class _Base:
         with _redis_errors(self.name), suppress(Busy):
             lock = self._client.lock(self.name, **options)
             wait: Wait = wait_async if self._is_async else wait_blocking
-            if limit == math.inf and install():
+            if options["wait"] == math.inf and install():
                 wait = partial(self._wait_unless_deadlocked, wait, *lock._native)
             guard = await lock._acquire(wait, blocking=True)
             self._set_guard(guard)
@@ -229,7 +231,8 @@ class Lock(_Base):
 
     Without a `timeout` the lock is renewed while its process lives. `sleep` has no effect, because
     waiters are notified. Pass `client` (with `prefix=""`) if the connection settings cannot be
-    derived from `redis`. `check_transaction` is the option of `Client.lock`.
+    derived from `redis`. Its `wait`, if it has one, is the default for `blocking_timeout`.
+    `check_transaction` is the option of `Client.lock`.
 
     `local.token` is the fencing token as bytes between `acquire` and `release`, and otherwise
     `None`. Unlike redis-py's token, it is not the value of the lock's key.
