@@ -13,6 +13,7 @@ import redis
 from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connections, transaction
 from django.test import TestCase
+from psycopg.sql import SQL, Identifier
 
 import leasehold.redis
 from django_bank import Account, Django, Mysql
@@ -271,6 +272,14 @@ class Keeping(Django):
             with fixture:
                 result = unittest.TestSuite([Deposits()]).run(unittest.TestResult())
             self.assertEqual((result.testsRun, result.errors, result.failures), (1, [], []))
+
+
+class Composing(Django):
+    def test_a_statement_of_psycopg_counts_if_it_may_write(self) -> None:
+        for template, keeps in (("SELECT count(*) FROM {}", False), ("DELETE FROM {}", True)):
+            with self.subTest(template), self.atomic():
+                self.locks.locked("a")(self.query)(SQL(template).format(Identifier("accounts")))
+                self.assertEqual(self.is_free("a"), not keeps)
 
 
 class Manual(Django):

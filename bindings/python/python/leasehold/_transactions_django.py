@@ -1,6 +1,6 @@
 """Reports Django's statements, and the ends of its transactions."""
 
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
@@ -48,12 +48,17 @@ def _execute(name: str, method: Any, cursor: Any, *args: Any, **kwargs: Any) -> 
     transaction = _transactions.of(connection) if may_matter else _transactions.find(connection)
     if transaction is None:
         return method(cursor, *args, **kwargs)
-    # A procedure or a composed statement may write.
     sql = args[0] if args and name != "callproc" else kwargs.get("sql")
     parameters = args[1] if len(args) == 2 and name == "execute" else None
-    text = sql if isinstance(sql, str) else ""
-    statement = Statement(_DATABASE, connection, text, parameters, is_mysql)
+    statement = Statement(_DATABASE, connection, _text(sql, cursor), parameters, is_mysql)
     return transaction.run(statement, holds, partial(method, cursor, *args, **kwargs))
+
+
+def _text(sql: Any, cursor: Any) -> str:
+    """An unknown text, such as a procedure's, is empty, and so counts as a write."""
+    with suppress(Exception):
+        return sql if isinstance(sql, str) else str(sql.as_string(cursor.cursor))  # `psycopg.sql`
+    return ""
 
 
 def _commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
