@@ -62,6 +62,11 @@ class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
         await self.session.commit()
         self.assertEqual(self.balance(), 2)
 
+    async def test_a_write_that_finds_no_row_keeps_nothing(self) -> None:
+        async with self.locks.lock("a"):
+            await self.session.execute(DEPOSIT.where(Account.id == 8))
+        self.assertTrue(self.is_free("a"))
+
     async def test_autocommit_keeps_nothing(self):
         automatic = self.async_engine.execution_options(isolation_level="AUTOCOMMIT")
         async with automatic.connect() as db:

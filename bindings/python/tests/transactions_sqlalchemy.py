@@ -78,6 +78,30 @@ class SqlAlchemy(Bank):
                 self.locked(db.scalar, statement)
                 self.assertFalse(self.is_free("a"))
 
+    def test_a_write_that_finds_no_row_keeps_nothing_and_frees_no_earlier_one(self) -> None:
+        for write in (DEPOSIT, sa.delete(Account)):
+            with self.subTest(str(write)), Session(self.engine) as session:
+                miss = write.where(Account.id == 8)
+                self.locked(session.execute, miss)
+                self.assertTrue(self.is_free("a"))
+                with self.locks.lock("a"):
+                    for statement in (miss, DEPOSIT, miss):
+                        session.execute(statement)
+                self.assertFalse(self.is_free("a"))
+
+    def test_a_trigger_s_write_counts_although_its_statement_reports_no_row(self) -> None:
+        if self.database != POSTGRES:
+            self.skipTest("a trigger of MySQL cannot skip its row")
+        with self.engine.connect() as db:
+            db.exec_driver_sql("""
+                CREATE OR REPLACE FUNCTION clear() RETURNS trigger LANGUAGE plpgsql
+                    AS 'BEGIN UPDATE accounts SET balance = 0; RETURN NULL; END';
+                CREATE TRIGGER soft BEFORE DELETE ON accounts FOR EACH ROW EXECUTE FUNCTION clear()
+                """)
+            db.commit()
+            self.assertEqual(self.locked(db.execute, sa.delete(Account)).rowcount, 0)
+            self.assertFalse(self.is_free("a"))
+
     def test_a_commit_a_read_or_autocommit_keeps_nothing(self):
         with Session(self.engine) as session:
             with self.locks.lock("a"):

@@ -25,6 +25,7 @@ _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
 }
 # In a common table expression, after one, or as a further statement.
 _INNER_WRITE = re.compile(rf"(?is)[();](?:\s|{_COMMENT})*+(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s")
+_COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _FROM = re.compile(r"(?i)\bFROM\b")
 _LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
 
@@ -40,6 +41,11 @@ def kind_of(sql: str) -> Kind:
 def reads_snapshot(sql: str) -> bool:
     """Whether MySQL answers this read from the transaction's snapshot, which the first creates."""
     return bool(_FROM.search(sql)) and not _LOCKING.search(sql)
+
+
+def counts_every_change(sql: str) -> bool:
+    """Whether MySQL has written nothing, not even in a trigger, if it counts no row for this."""
+    return bool(_COUNTED.fullmatch(sql))
 
 
 def savepoint_name(sql: str) -> str:

@@ -1,7 +1,7 @@
 """Reports the statements of SQLAlchemy's connections, and the ends of their transactions."""
 
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
@@ -15,6 +15,7 @@ from ._calls import wait_async
 from ._errors import Error
 from ._holds import Hold, open_holds
 from ._hooks import wrap
+from ._statements import counts_every_change
 from ._transactions import Statement, Transaction, Transactions, await_releases
 
 _MYSQL = ("mysql", "mariadb")
@@ -116,11 +117,29 @@ def _execute(
     sql = getattr(context, "statement", None) or statement
     parameters = args[0] if len(args) == 2 else None
     described = Statement(_DATABASE, connection, sql, parameters, is_mysql)
+    had_written = bool(transaction.holds)
     result = transaction.run(described, holds, execute)
-    # SQLite's driver begins no transaction for DDL, and the release of a savepoint can commit.
-    if dialect.name == "sqlite" and not connection.connection.driver_connection.in_transaction:
+    if dialect.name == "sqlite":
+        # Its driver begins no transaction for DDL, and the release of a savepoint can commit.
+        needs_no_lock = not connection.connection.driver_connection.in_transaction
+    else:
+        is_first_write = bool(transaction.holds) and not had_written
+        needs_no_lock = is_first_write and _has_left_nothing(described, cursor)
+    if needs_no_lock:
         _await(root, transaction.end(committed=True))
     return result
+
+
+def _has_left_nothing(write: Statement, cursor: Any) -> bool:
+    """Whether it is certain that a commit would store nothing of this statement."""
+    if write.is_mysql:
+        return cursor.rowcount == 0 and not cursor.description and counts_every_change(write.sql)
+    if cursor.rowcount != 0 or write.connection.dialect.name != "postgresql":
+        return False
+    # The count omits what triggers and rules write, but any write gives the transaction an ID.
+    with closing(write.connection.connection.cursor()) as probe:
+        probe.execute("SELECT txid_current_if_assigned()")
+        return probe.fetchone()[0] is None
 
 
 def _note_savepoint(connection: Any, transaction: Root) -> None:
