@@ -446,6 +446,15 @@ class SqlAlchemy(Bank):
 class SqlAlchemyOnMysql(SqlAlchemy):
     database, driver = MYSQL, "mysql+pymysql"
 
+    def test_ddl_commits_itself_and_keeps_nothing(self) -> None:
+        with self.engine.connect() as db:
+            for sql in ("ALTER TABLE accounts MODIFY balance bigint", "DROP TABLE fences;"):
+                self.locked(db.exec_driver_sql, sql)
+                self.assertTrue(self.is_free("a"))
+            self.locked(db.execute, DEPOSIT)
+            self.locked(db.exec_driver_sql, "CREATE TEMPORARY TABLE notes (id int)")
+            self.assertFalse(self.is_free("a"))
+
 
 class SqlAlchemyWithPsycopg2(SqlAlchemy):
     """Its dialect has its own method for a batch."""

@@ -26,6 +26,7 @@ _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
 # In a common table expression, after one, or as a further statement.
 _INNER_WRITE = re.compile(rf"(?is)[();](?:\s|{_COMMENT})*+(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s")
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
+_DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
 _FROM = re.compile(r"(?i)\bFROM\b")
 _LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
 
@@ -46,6 +47,11 @@ def reads_snapshot(sql: str) -> bool:
 def counts_every_change(sql: str) -> bool:
     """Whether MySQL has written nothing, not even in a trigger, if it counts no row for this."""
     return bool(_COUNTED.fullmatch(sql))
+
+
+def commits_itself(sql: str) -> bool:
+    """Whether MySQL commits this at once, unless it is about a table that nobody else sees."""
+    return bool(_DDL.fullmatch(sql))
 
 
 def savepoint_name(sql: str) -> str:

@@ -15,7 +15,7 @@ from ._calls import wait_async
 from ._errors import Error
 from ._holds import Hold, open_holds
 from ._hooks import wrap
-from ._statements import counts_every_change
+from ._statements import commits_itself, counts_every_change
 from ._transactions import Statement, Transaction, Transactions, await_releases
 
 _MYSQL = ("mysql", "mariadb")
@@ -133,7 +133,8 @@ def _execute(
 def _has_left_nothing(write: Statement, cursor: Any) -> bool:
     """Whether it is certain that a commit would store nothing of this statement."""
     if write.is_mysql:
-        return cursor.rowcount == 0 and not cursor.description and counts_every_change(write.sql)
+        has_no_row = cursor.rowcount == 0 and not cursor.description
+        return commits_itself(write.sql) or (has_no_row and counts_every_change(write.sql))
     if cursor.rowcount != 0 or write.connection.dialect.name != "postgresql":
         return False
     # The count omits what triggers and rules write, but any write gives the transaction an ID.
