@@ -35,12 +35,11 @@ function lazyKind(value: unknown): string {
   if (hasMethod(value, 'subscribe') && hasMethod(value, 'pipe')) return 'an Observable'
   // A query of Prisma or Knex starts only when it is awaited.
   if (hasMethod(value, 'then')) return 'queries that nobody has awaited'
-  const type = tag(value)
-  if (type.endsWith('Generator')) return 'a generator'
-  const isIterable = Symbol.iterator in value || Symbol.asyncIterator in value
-  // An iterator over a collection in memory has its name, as in "Array Iterator" or "Map Iterator".
-  const isLazy = isIterable && hasMethod(value, 'next') && !type.endsWith(' Iterator')
-  return isLazy ? 'a lazy iterator' : ''
+  if (tag(value).endsWith('Generator')) return 'a generator'
+  // What is already in memory needs no waiting, and has no source for `return` to close.
+  const hasSource =
+    Symbol.asyncIterator in value || (Symbol.iterator in value && hasMethod(value, 'return'))
+  return hasSource && hasMethod(value, 'next') ? 'a lazy iterator' : ''
 }
 
 /** If asked for a property that it lacks, a mock invents it, and a strict proxy throws. */

@@ -243,6 +243,7 @@ test('work that is returned unfinished is refused', async (locks) => {
   const lazy = [[done, pending], new Set([pending]), [query], { subscribe() {}, pipe() {} }]
   lazy.push([1].values().map(String), Iterator.concat([1]), new ReadableStream().values())
   lazy.push(new DatabaseSync(':memory:').prepare('SELECT 1').iterate(), on(new EventTarget(), 'a'))
+  lazy.push({ next() {}, async *[Symbol.asyncIterator]() {} }) // like a cursor of MongoDB
   for (const result of lazy) await assert.rejects(run(result), /TypeError.*after the release/)
   for (const result of [
     [done, failed],
@@ -252,6 +253,7 @@ test('work that is returned unfinished is refused', async (locks) => {
     [1].values(),
     new Map().keys(),
     { next() {} },
+    { next() {}, *[Symbol.iterator]() {} }, // like a page of results
     process.stdout,
   ])
     assert.equal(await run(result), result)
