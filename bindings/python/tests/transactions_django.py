@@ -101,6 +101,7 @@ class Keeping(Django):
     def test_a_raw_statement_counts_if_it_may_write(self):
         statements = {
             "WITH a AS (SELECT 1) SELECT REPLACE('update', 'a', 'b') FROM accounts FOR UPDATE": 0,
+            "SELECT upper(replace ('a', 'b', 'c'))": 0,
             " (SELECT 1) UNION (SELECT 2)": 0,
             "/* why */ -- and how\n update accounts SET balance = 1": 1,
         }
@@ -109,6 +110,13 @@ class Keeping(Django):
             statements["SET LOCAL lock_timeout = 0; UPDATE accounts SET balance = 2"] = 1
             statements["WITH a AS (SELECT 1)\n-- why\nUPDATE accounts SET balance = 2"] = 1
             statements["TRUNCATE accounts"] = 1
+            statements["RESET search_path"] = 0
+            statements["RESET search_path; TRUNCATE accounts"] = 1
+        else:
+            statements[f"USE {connections['mysql'].settings_dict['NAME']}"] = 0
+            statements["DESC accounts"] = 0
+            statements["# why\nSELECT 1"] = 0
+            statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1
         for sql, keeps in statements.items():
             with self.subTest(sql), self.atomic():
                 self.locks.locked("a")(self.query)(sql)

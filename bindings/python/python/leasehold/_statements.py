@@ -15,16 +15,19 @@ class Kind(Enum):
     """Back to a savepoint."""
 
 
-_COMMENT = r"/\*.*?\*/|--[^\n]*"
+_COMMENT = r"/\*.*?\*/|(?:--|#)[^\n]*"
 _FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_COMMENT})*+(\w*)")
-_READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DECLARE FETCH CLOSE LOCK SET PRAGMA
-    BEGIN START RELEASE COMMIT"""
+_READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DESC DECLARE FETCH CLOSE LOCK SET RESET
+    USE PRAGMA BEGIN START RELEASE COMMIT"""
 _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
     "SAVEPOINT": Kind.SAVEPOINT,
     "ROLLBACK": Kind.ROLLBACK,
 }
-# In a common table expression, after one, or as a further statement.
-_INNER_WRITE = re.compile(rf"(?is)[();](?:\s|{_COMMENT})*+(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s")
+_INNER_WRITE = re.compile(
+    # This is in a common table expression, after one, or a further statement, and no function.
+    rf"(?is)[();](?:\s|{_COMMENT})*+(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
+    rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP)\s"
+)
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
 _FROM = re.compile(r"(?i)\bFROM\b")
