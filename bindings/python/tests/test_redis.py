@@ -41,12 +41,13 @@ class DropIn(unittest.TestCase):
 
     def test_the_wait_of_its_client_stands_in_for_blocking_timeout(self) -> None:
         client = self.enterContext(connect(REDIS, prefix="", wait="50ms"))
-        lock = Lock(self.redis, self.id(), client=client)
+        lock = Lock(self.redis, self.id(), thread_local=False, client=client)
         with ThreadPoolExecutor(1) as pool, client.lock(self.id()):
             self.assertFalse(pool.submit(lock.acquire).result(TIMEOUT))
             longer = pool.submit(lock.acquire, blocking_timeout=TIMEOUT)
             self.assertRaises(TimeoutError, longer.result, 0.5)
         self.assertTrue(longer.result())
+        lock.release()
 
     def test_local_token_is_set_whenever_redis_py_sets_it(self):
         for options in [{}, {"lock_class": Lock}, {"lock_class": Lock, "thread_local": False}]:
