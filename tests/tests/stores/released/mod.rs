@@ -1,7 +1,7 @@
 //! Data written by the released versions is read back whole. `tests/released/README.md` describes
 //! the fixtures.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold::{
     ErrorKind, FencingToken, Lease, Mode, Status,
@@ -191,6 +191,33 @@ async fn mysql() {
         check_locks(&url(at), format).await;
     }
     check_mark(&url(0)).await;
+}
+
+#[tokio::test]
+async fn a_sql_store_after_a_failover() {
+    let (postgres, mysql) = (PostgresServer::start(), MariadbServer::start());
+    let restored_at = SystemTime::now();
+    restore::postgres(&postgres.url(), "0.3.0/postgres").await;
+    restore::mysql(&mysql.url(), "0.3.0/mysql").await;
+    for (url, format) in [
+        (postgres.url(), "0.3.0/postgres"),
+        (mysql.url(), "0.3.0/mysql"),
+    ] {
+        let client = connect(&url).await;
+        let locks = client.list("").await.unwrap();
+        let summaries = Value::from_iter(locks.iter().map(summary));
+        assert_eq!(summaries, restore::fixture(format)["locks"]);
+        assert!(client.lock("invoices").try_acquire().await.was_busy());
+
+        let since = client.job_scheduled_since("yearly", "0 3 1 6 * UTC", restored_at, false);
+        assert_eq!(
+            since.await.unwrap(),
+            UNIX_EPOCH + Duration::from_secs(1_790_000_000)
+        );
+        let markers = client.inspect("leasehold-run.yearly").await.unwrap();
+        let loss = UNIX_EPOCH + markers.lost_before.expect(format);
+        assert!(loss > restored_at - Duration::from_secs(7), "{format}");
+    }
 }
 
 #[tokio::test]
