@@ -102,6 +102,13 @@ class SqlAlchemy(Bank):
             self.assertEqual(self.locked(db.execute, sa.delete(Account)).rowcount, 0)
             self.assertFalse(self.is_free("a"))
 
+    def test_a_write_that_explain_executes_keeps_the_lock(self):
+        if self.database != POSTGRES:
+            self.skipTest("MySQL's EXPLAIN writes nothing")
+        with self.engine.connect() as db:
+            self.locked(db.exec_driver_sql, "EXPLAIN ANALYZE UPDATE accounts SET balance = 0")
+            self.assertFalse(self.is_free("a"))
+
     def test_a_commit_a_read_or_autocommit_keeps_nothing(self):
         with Session(self.engine) as session:
             with self.locks.lock("a"):

@@ -27,6 +27,8 @@ _INNER_WRITE = re.compile(
     # This is in a common table expression, after one, or a further statement, and no function.
     rf"(?is)[();](?:\s|{_COMMENT})*+(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
     rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP)\s"
+    # PostgreSQL's EXPLAIN ANALYZE executes its statement.
+    r"|\b(?:ANALY[SZ]E|VERBOSE)\s+(?:UPDATE|DELETE|MERGE|INSERT|CREATE|EXECUTE)\s"
 )
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
