@@ -180,21 +180,11 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let long_ttl = long_wait.min(longest).max(SHORTEST_TTL * HAND_OVER_FACTOR);
     let lock = client.lock(NAME).with_ttl(limit).with_wait(limit);
     let lock = lock.with_label("doctor");
-    let acquire = async || {
-        let begun = clock.now();
-        let guard = lock.acquire().await.map_err(|error| match error.kind() {
-            kind if kind.is_busy() => ACQUIRE.unknown(error.to_string()),
-            _ => broken(ACQUIRE, &error),
-        })?;
-        Ok((begun, guard))
-    };
-    let (mut begun, mut first) = acquire().await?;
-    // It may have waited for a grace period, which is no latency.
-    if clock.now() - begun > ttl / 20 {
-        let released = first.release().await;
-        released.map_err(|error| broken(RELEASE, &error))?;
-        (begun, first) = acquire().await?;
-    }
+    let begun = clock.now();
+    let first = lock.acquire().await.map_err(|error| match error.kind() {
+        kind if kind.is_busy() => ACQUIRE.unknown(error.to_string()),
+        _ => broken(ACQUIRE, &error),
+    })?;
     let token = first.fencing_token();
     let acquired = clock.now();
     found.push(ACQUIRE.good(took(acquired - begun)));
@@ -203,7 +193,9 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let renewed = first.extend(limit).await;
     renewed.map_err(|error| broken(RENEW, &error))?;
     let renewal = clock.now() - acquired;
-    let slowest = renewal.max(acquired - begun);
+    // The wait for a grace period is no latency.
+    let grace = client.driver().shared.grace_since(begun);
+    let slowest = renewal.max((acquired - begun).saturating_sub(grace));
     let extended = first.extend(long_ttl).await;
     let deadline = extended.map_err(|error| broken(RENEW, &error))?;
     let stored = remaining(client, first.owner()).await;
