@@ -194,8 +194,7 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     renewed.map_err(|error| broken(RENEW, &error))?;
     let renewal = clock.now() - acquired;
     // The wait for a grace period is no latency.
-    let grace = client.driver().shared.grace_since(begun);
-    let slowest = renewal.max((acquired - begun).saturating_sub(grace));
+    let slowest = renewal.max(acquired - begun.max(client.driver().shared.grace_end()));
     let extended = first.extend(long_ttl).await;
     let deadline = extended.map_err(|error| broken(RENEW, &error))?;
     let stored = remaining(client, first.owner()).await;

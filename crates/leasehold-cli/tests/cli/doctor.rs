@@ -89,7 +89,7 @@ fn good_stores_have_no_complaint() {
 fn the_grace_period_of_a_new_redis_is_no_latency() {
     let server = redis(&[]);
     server.cli(&["SCRIPT", "FLUSH"]);
-    let said = Store::at(&server.url()).ask(["doctor", "--json"]);
+    let said = Store::at(&format!("{}?grace=6s", server.url())).ask(["doctor", "--json"]);
     assert_eq!(complaints(&said), [""; 0]);
 }
 

@@ -43,10 +43,15 @@ impl Shared {
         self.grace_end.fetch_max(end.as_nanos(), Relaxed);
     }
 
+    /// The latest end of a grace period that a call has met.
+    pub(crate) fn grace_end(&self) -> Instant {
+        Instant::from_nanos(self.grace_end.load(Relaxed))
+    }
+
     /// By how much grace periods have extended a call of several steps that `began` then.
     pub(crate) fn grace_since(&self, began: Instant) -> Duration {
         // The next step adds what is left of a period by itself.
-        let end = Instant::from_nanos(self.grace_end.load(Relaxed));
+        let end = self.grace_end();
         end.min(self.clock.now()) - began.max(end.before(ALLOWANCE))
     }
 
