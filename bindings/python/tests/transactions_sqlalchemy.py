@@ -102,6 +102,15 @@ class SqlAlchemy(Bank):
             self.assertEqual(self.locked(db.execute, sa.delete(Account)).rowcount, 0)
             self.assertFalse(self.is_free("a"))
 
+    def test_an_update_keeps_the_lock_if_mysql_counts_only_changed_rows(self):
+        if self.database == POSTGRES:
+            self.skipTest("PostgreSQL counts the rows that it finds")
+        engine = sa.create_engine(self.address, connect_args={"client_flag": 0})
+        self.addCleanup(engine.dispose)
+        with engine.connect() as db:
+            self.locked(db.exec_driver_sql, "UPDATE accounts SET balance = balance")
+            self.assertFalse(self.is_free("a"))
+
     def test_a_write_that_explain_executes_keeps_the_lock(self):
         if self.database != POSTGRES:
             self.skipTest("MySQL's EXPLAIN writes nothing")

@@ -26,9 +26,9 @@ _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
 _INNER_WRITE = re.compile(
     # This is in a common table expression, after one, or a further statement, and no function.
     rf"(?is)[();](?:\s|{_COMMENT})*+(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
-    rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP)\s"
-    # PostgreSQL's EXPLAIN ANALYZE executes its statement.
-    r"|\b(?:ANALY[SZ]E|VERBOSE)\s+(?:UPDATE|DELETE|MERGE|INSERT|CREATE|EXECUTE)\s"
+    rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s"
+    # PostgreSQL's EXPLAIN ANALYZE and MariaDB's SET STATEMENT execute another statement.
+    r"|\bEXPLAIN\s*(?:\([^()]*)?\bANALY[SZ]E\b|\bSET\s+STATEMENT\s"
 )
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")

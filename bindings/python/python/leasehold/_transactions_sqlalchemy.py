@@ -85,6 +85,7 @@ class _Database:
 
 
 _DATABASE = _Database()
+_FOUND_ROWS = 2  # among the client flags of MySQL
 
 
 def _execute(
@@ -133,7 +134,9 @@ def _execute(
 def _has_left_nothing(write: Statement, cursor: Any) -> bool:
     """Whether it is certain that a commit would store nothing of this statement."""
     if write.is_mysql:
-        has_no_row = cursor.rowcount == 0 and not cursor.description
+        # Without this flag, the count omits a row that was left as it is, although triggers ran.
+        flags = getattr(write.connection.connection.driver_connection, "client_flag", 0)
+        has_no_row = bool(flags & _FOUND_ROWS) and cursor.rowcount == 0 and not cursor.description
         return commits_itself(write.sql) or (has_no_row and counts_every_change(write.sql))
     if cursor.rowcount != 0 or write.connection.dialect.name != "postgresql":
         return False
