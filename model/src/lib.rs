@@ -17,6 +17,8 @@
 //! - [`register`] has a store that only replaces values, and clients that do the rest, each by a
 //!   clock of its own. Two holders never both believe, and what a dead one held comes free. A holder
 //!   reclaims its lease from a standby that lagged.
+//! - [`edits`] has three such clients and no clock. They append, cut and swap prefixes beside
+//!   compare-and-swaps, and still every waiter is served once.
 //! - [`hand_off`] has a waiter that starts its work on a short lease, which it has heard of or found.
 //!   Its guard ends before that lease does.
 //! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
@@ -35,6 +37,7 @@ pub mod checks;
 
 pub mod claim;
 pub mod crash;
+pub mod edits;
 pub mod epoch;
 pub mod hand_off;
 pub mod lifecycle;

@@ -4,7 +4,8 @@
 
 use anyhow::{Result, bail};
 use leasehold_model::checks::{
-    Effort, claim, crash, epoch, hand_off, lifecycle, losses, register, sequence, timed, tokens,
+    Effort, claim, crash, edits, epoch, hand_off, lifecycle, losses, register, sequence, timed,
+    tokens,
 };
 
 fn main() -> Result<()> {
@@ -25,6 +26,8 @@ fn main() -> Result<()> {
         losses::found_broken,
         register::hold,
         register::found_broken,
+        edits::hold,
+        edits::found_broken,
         hand_off::hold,
         hand_off::found_broken,
         sequence::hold,

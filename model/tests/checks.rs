@@ -2,8 +2,8 @@
 
 use leasehold_model::{
     checks::{
-        Effort, Report, claim, crash, epoch, explore, hand_off, losses, register, sequence, timed,
-        tokens,
+        Effort, Report, claim, crash, edits, epoch, explore, hand_off, losses, register, sequence,
+        timed, tokens,
     },
     lifecycle::Lifecycles,
 };
@@ -81,6 +81,16 @@ fn validity_never_overlaps_where_clients_do_the_store_s_part() {
 #[ignore = "deep: one search for each broken variant"]
 fn each_broken_rule_of_the_register_is_found_out() {
     none_complains(register::found_broken(Effort::Quick));
+}
+
+#[test]
+fn edits_serve_every_waiter_once() {
+    none_complains(edits::hold(Effort::Quick));
+}
+
+#[test]
+fn each_missing_condition_of_an_edit_is_caught() {
+    none_complains(edits::found_broken(Effort::Quick));
 }
 
 #[test]

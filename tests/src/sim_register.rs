@@ -86,6 +86,8 @@ struct Shelf {
     clock: Clock,
     /// Whether a read says how old a value is.
     has_clock: bool,
+    /// Whether some clients make no edits.
+    is_mixed: bool,
     values: Mutex<Values>,
     /// For each client that is told: its own way, and those of clients that adopted its leases.
     listeners: Mutex<BTreeMap<(ClientId, usize), (Way, Listener)>>,
@@ -141,6 +143,7 @@ impl Archive {
                 pace: server.profile.pace(&setting.plan),
                 clock: setting.clocks[0].clone(),
                 has_clock: dice.chance(500) || server.profile != Profile::Plain,
+                is_mixed: dice.chance(500),
                 values: Mutex::default(),
                 listeners: Mutex::default(),
             }),

@@ -26,7 +26,7 @@ pub const DOUBTED: u32 = u32::MAX;
 
 /// How many of the first waiters ask again when the lock can come free without a push. More than
 /// one, because a waiter is not told when it becomes the first.
-const WATCHFUL: u32 = 4;
+pub(crate) const WATCHFUL: u32 = 4;
 
 /// What separates the watchful ones, so that they do not ask at the same instant.
 const RANK_STEP: Duration = Duration::from_millis(3);
@@ -381,6 +381,8 @@ impl Acquisition {
         let next_heartbeat = asked.after(jittered(heartbeat(self.terms.ttl), dice));
         let change = now.after(change_in.max(RANK_STEP)).after(RANK_STEP * place);
         let poll = match self.polled_place {
+            // The store has timed its poll.
+            Some(_) if place < WATCHFUL && !change_in.is_zero() => now.after(change_in),
             _ if place < WATCHFUL => change,
             // In time to see the head of a moving queue, and ever more rarely while it stands still.
             Some((_, since)) => {

@@ -11,6 +11,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 pub mod claim;
 pub mod crash;
+pub mod edits;
 pub mod epoch;
 pub mod hand_off;
 pub mod lifecycle;

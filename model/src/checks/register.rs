@@ -61,6 +61,26 @@ const FAILOVER: Register = Register {
     ..Register::DESIGN
 };
 
+/// A waiter appends itself, the holder renews or hands over by a prefix swap, and a read shows the grant.
+const EDITS: Register = Register {
+    edits: [true; 2],
+    reads_grants: true,
+    ..HINTED
+};
+
+/// The waiter is a client of the previous release.
+const MIXED: Register = Register {
+    edits: [true, false],
+    ..HAND_OVER
+};
+
+/// The standby lacks any of the edits.
+const EDITS_FAIL_OVER: Register = Register {
+    edits: [true; 2],
+    reads_grants: true,
+    ..FAILOVER
+};
+
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
     let mut models = vec![
@@ -70,6 +90,9 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("register: a free name is claimed", CLAIMS),
         ("register: a repeat passes an unanswered write", REPEATS),
         ("register: a standby that lags takes over", FAILOVER),
+        ("register: edits hand over", EDITS),
+        ("register: edits beside compare-and-swaps", MIXED),
+        ("register: a standby lacks edits", EDITS_FAIL_OVER),
         ("register: clocks are set while processes try", TRIES),
         ("register: clocks are set under a minimum hold", JOBS),
     ];
@@ -88,7 +111,12 @@ pub fn hold(effort: Effort) -> Vec<Report> {
             calls: [3, 2],
             ..FAILOVER
         };
+        let swaps = Register {
+            edits: [true; 2],
+            ..REPEATS
+        };
         models.push(("register: a failover among repeats", repeats));
+        models.push(("register: a repeat swaps a prefix", swaps));
         models.push(("register: a renewal under a minimum hold", job));
         models.push(("register: clocks are set, and the holder renews", renews));
     }

@@ -6,11 +6,11 @@ use leasehold_core::{
     Attempt, ClientId, Instant, Label, Mode, Name, Owner, Renewal, Renewed, Request, Ttl,
     acquisition::{Acquisition, Next, Terms},
     lease::{Lease, Outcome, Renew},
-    register::{Answer, Command, Draft},
+    register::{Answer, Command},
     round::{NameState, Round},
 };
 
-use super::{Asked, Call, Client, HandOff, Intent, Mutant, Register, Stage, State, TICK};
+use super::{Asked, Call, Change, Client, HandOff, Intent, Mutant, Register, Stage, State, TICK};
 
 fn name() -> Name {
     Name::new("x").expect("a name")
@@ -45,13 +45,18 @@ impl Register {
     /// Leaves out what makes no difference any more.
     pub(super) fn settle(&self, state: &mut State) {
         let version = state.cell.as_ref().map(|it| it.version);
+        let first_line = state.cell.as_ref().map(|it| it.value.write);
         let clocks = [0, 1].map(|at| self.clock(state, at));
         for (at, client) in state.clients.iter_mut().enumerate() {
             (client.name.overtaken_at, client.name.last_read) = (None, None);
             // No version ever comes back. A claim expects none, and may win until its deadline.
             let deadline = client.name.claim_deadline;
-            let may_win = |late: &Arc<Draft<u64>>| {
-                deadline.map_or(late.seen == version, |it| clocks[at] < it)
+            let may_win = |late: &Arc<Change>| match &**late {
+                Change::Write(late) => deadline.map_or(late.seen == version, |it| clocks[at] < it),
+                Change::Swap(_, prefix) => Some(prefix.old.write) == first_line,
+                Change::Append(append, _) => clocks[at] < append.deadline,
+                // Only a holder releases here, and its line is never cut.
+                Change::Cut(..) => false,
             };
             client.late = client.late.take().filter(may_win);
             if !matches!(client.stage, Stage::Asking(_)) {
@@ -217,9 +222,9 @@ impl Register {
         };
         let next = acquisition.pushed(now, token, seq);
         // An attempt that is under way is left to itself.
-        if let Some(Call::Sent(_, draft)) = client.call.take() {
-            client.name.cache.unanswered(&draft);
-            client.late = Some(draft);
+        if let Some(Call::Sent(_, change)) = client.call.take() {
+            (change.draft()).inspect(|it| client.name.cache.unanswered(it));
+            client.late = Some(change);
         }
         self.go_on(client, now, next);
         Some(())

@@ -13,10 +13,12 @@ use leasehold_core::validity::Drift;
 use stateright::{Model, Property};
 
 pub use self::{
+    change::{Change, Omission},
     failover::Primary,
     state::{Asked, Call, Cell, Client, Stage, State},
 };
 
+mod change;
 mod client;
 mod failover;
 mod rounds;
@@ -96,6 +98,10 @@ pub struct Register {
     pub hand_off: HandOff,
     /// A free name is acquired in one round trip.
     pub claims: bool,
+    /// Which clients use the edits of SQL. The others are those of the previous release.
+    pub edits: [bool; CLIENTS],
+    /// A waiter takes a grant that it has only read.
+    pub reads_grants: bool,
     /// A renewal or release that follows an unanswered write is a repeat.
     pub repeats: bool,
     /// A standby that lags takes over.
@@ -117,6 +123,8 @@ impl Register {
         steps: 0,
         hand_off: HandOff::Short,
         claims: false,
+        edits: [false; CLIENTS],
+        reads_grants: false,
         repeats: false,
         fails_over: false,
         mutant: Mutant::None,
@@ -231,8 +239,8 @@ impl Model for Register {
             Step::Decide(at, fault) => self.decide(&mut next, at, fault)?,
             Step::Write(at) => self.write(&mut next, at)?,
             Step::WriteLate(at) => {
-                let draft = next.clients[at].late.take()?;
-                self.replace(&mut next, &draft)?;
+                let change = next.clients[at].late.take()?;
+                self.replace(&mut next, &mut Change::clone(&change))?;
             }
             Step::Hear(at) => self.hear(&mut next, at)?,
         }
@@ -255,6 +263,11 @@ impl Model for Register {
             Property::sometimes("a repeat writes", |model: &Self, state: &State| {
                 let call = &state.clients[0].call;
                 !model.repeats || matches!(call, Some(Call::Sent(it, _)) if it.round.is_repeat())
+            }),
+            Property::sometimes("a prefix is swapped", |model: &Self, state: &State| {
+                let call = &state.clients[0].call;
+                !model.edits[0]
+                    || matches!(call, Some(Call::Sent(_, it)) if matches!(**it, Change::Swap(..)))
             }),
             Property::sometimes("the second holds", |_: &Self, state: &State| {
                 matches!(state.clients[1].stage, Stage::Holding(..))

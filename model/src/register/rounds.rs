@@ -9,7 +9,7 @@ use leasehold_core::{
     round::{Conditions, Source, Step},
 };
 
-use super::{Asked, Call, InjectedFault, Mutant, Register, State};
+use super::{Asked, Call, Change, InjectedFault, Mutant, Register, State};
 
 /// The token that the store chooses for a claim. Only a reclaim needs a greater one.
 const TOKEN: u64 = 7;
@@ -18,8 +18,8 @@ impl Register {
     /// Starts a round, and stops before the client reads its clock.
     pub(super) fn begin(&self, state: &mut State, at: usize, mut asked: Asked) -> Option<()> {
         let client = &mut state.clients[at];
-        let conditions = self.conditions(asked.sent);
-        let wants_hint = asked.round.wants_hint(&client.name);
+        let conditions = self.conditions(at, asked.sent);
+        let wants_hint = asked.round.wants_hint(&client.name, &conditions);
         let hint = client
             .hint
             .take_if(|_| wants_hint)
@@ -37,7 +37,7 @@ impl Register {
             }
             Call::Claim(asked) => {
                 let draft = asked.round.claim(TOKEN, self.clocks(state, at));
-                self.send(state, at, asked, draft, fault);
+                self.send(state, at, asked, Change::Write(draft), fault);
                 Some(())
             }
             Call::Sent(..) => None,
@@ -46,16 +46,16 @@ impl Register {
 
     /// The write or claim of `at` arrives, and so does the answer.
     pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
-        let Some(Call::Sent(asked, mut draft)) = state.clients[at].call.take() else {
+        let Some(Call::Sent(asked, change)) = state.clients[at].call.take() else {
             return None;
         };
         let mut asked = Arc::unwrap_or_clone(asked);
-        let round = &mut asked.round;
+        let (round, mut change) = (&mut asked.round, Arc::unwrap_or_clone(change));
         if self.fails_over && round.source() == Source::Assumed {
             let token = TOKEN.max(state.last_token + 1);
-            draft = Arc::new(round.claim(token, self.clocks(state, at)));
+            change = Change::Write(round.claim(token, self.clocks(state, at)));
         }
-        let Some(version) = self.replace(state, &draft) else {
+        let Some(version) = self.replace(state, &mut change) else {
             let winner = self.read(state, at, round.opens());
             let step = if round.source() == Source::Assumed {
                 round.read(&mut state.clients[at].name, winner)
@@ -63,15 +63,27 @@ impl Register {
                 // At the round's start time, its retry budget never runs out.
                 let winner = (!round.is_repeat()).then_some(winner);
                 let name = &mut state.clients[at].name;
-                round.lost(name, draft.seen, winner, &self.conditions(asked.sent), || 0)
+                round.lost(
+                    name,
+                    change.seen(),
+                    winner,
+                    &self.conditions(at, asked.sent),
+                    || 0,
+                )
             };
             return self.perform(state, at, asked, step, Some(InjectedFault::Heard));
         };
+        let (known, now) = (self.read(state, at, false), self.clock(state, at));
         let name = &mut state.clients[at].name;
+        let Some(draft) = change.draft() else {
+            let step = round.edited(name, Some(known));
+            return self.perform(state, at, asked, step, Some(InjectedFault::Heard));
+        };
         match round.source() {
             _ if round.is_repeat() => drop(name.cache.recall()),
-            Source::Assumed => name.claimed(&draft, version?),
-            _ => name.wrote(&draft, version, false),
+            _ if matches!(change, Change::Swap(..)) => name.swapped(draft, Some(known), now),
+            Source::Assumed => name.claimed(draft, version?),
+            _ => name.wrote(draft, version, false),
         }
         self.answered(state, at, asked.sent, &draft.answers[0]);
         Some(())
@@ -109,9 +121,9 @@ impl Register {
                 let step = self.apply(state, at, &mut asked, known);
                 return self.perform(state, at, asked, step, fault);
             }
-            Step::Write(draft) => self.send(state, at, Arc::new(asked), draft, fault?),
             Step::Done(answers) => self.answered(state, at, asked.sent, &answers[0]),
             Step::Contended(_) | Step::Locked => self.failed(state, at, asked.sent),
+            step => self.send(state, at, Arc::new(asked), Change::of(step)?, fault?),
         }
         Some(())
     }
@@ -125,7 +137,7 @@ impl Register {
     ) -> Step<u64> {
         let mut clocks = self.clocks(state, at);
         clocks.grace = self.grace(state, at, &asked.round.commands);
-        let conditions = self.conditions(clocks.now);
+        let conditions = self.conditions(at, clocks.now);
         let round = &mut asked.round;
         // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
         let is_hint = round.source() == Source::Hinted;
@@ -142,7 +154,8 @@ impl Register {
         };
         let (base, name) = (state.base(), &mut state.clients[at].name);
         let step = round.apply(name, known, base, &conditions, clocks);
-        state.starved |= is_entitled && matches!(&step, Step::Write(it) if is_held(&it.before));
+        state.starved |= is_entitled
+            && matches!(&step, Step::Write(it) | Step::Swap(it, _) if is_held(&it.before));
         match step {
             Step::Write(draft) if skips_write(&draft) => Step::Done(draft.answers),
             step => step,
@@ -154,19 +167,19 @@ impl Register {
         state: &mut State,
         at: usize,
         asked: Arc<Asked>,
-        draft: Draft<u64>,
+        change: Change,
         fault: InjectedFault,
     ) {
         let client = &mut state.clients[at];
         if fault == InjectedFault::Heard {
-            client.call = Some(Call::Sent(asked, Arc::new(draft)));
+            client.call = Some(Call::Sent(asked, Arc::new(change)));
             return;
         }
         if asked.round.source() != Source::Assumed && !asked.round.is_repeat() {
-            client.name.cache.unanswered(&draft);
+            (change.draft()).inspect(|it| client.name.cache.unanswered(it));
         }
         asked.round.failed(&mut client.name, true);
-        client.late = Some(Arc::new(draft));
+        client.late = Some(Arc::new(change));
         self.failed(state, at, asked.sent);
     }
 
@@ -189,7 +202,7 @@ impl Register {
         watched * self.rates[at] as u32 / 1_000 >= self.ttl().get()
     }
 
-    const fn conditions(&self, now: Instant) -> Conditions {
+    const fn conditions(&self, at: usize, now: Instant) -> Conditions {
         Conditions {
             now,
             latency: Duration::ZERO,
@@ -197,6 +210,8 @@ impl Register {
             write_latency: Duration::ZERO,
             waiters_poll: false,
             can_claim: self.claims,
+            can_edit: self.edits[at],
+            reads_grants: self.edits[at] && self.reads_grants,
             max_value_bytes: usize::MAX,
         }
     }

@@ -4,11 +4,11 @@ use leasehold_core::{
     FencingToken, Instant,
     acquisition::Acquisition,
     lease::Lease,
-    register::{Draft, Known, Value},
+    register::{Known, Value},
     round::{NameState, Round},
 };
 
-use super::{CLIENTS, Intent, Primary, TICK};
+use super::{CLIENTS, Change, Intent, Primary, TICK};
 
 /// What the store has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,7 +29,7 @@ pub enum Call {
     /// It is about to claim the name.
     Claim(Arc<Asked>),
     /// It has sent this.
-    Sent(Arc<Asked>, Arc<Draft<u64>>),
+    Sent(Arc<Asked>, Arc<Change>),
 }
 
 /// A round, and since when its answer counts.
@@ -95,7 +95,7 @@ pub struct Client {
     /// What it is about to do.
     pub call: Option<Call>,
     /// A write that it has given up, and that may still arrive.
-    pub late: Option<Arc<Draft<u64>>>,
+    pub late: Option<Arc<Change>>,
     /// What it was told and has not heard yet: a fencing token, and which attempt earned it.
     pub notification: Option<(FencingToken, u32)>,
     /// The value that came with that.

@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     entry::NoticeKind,
-    register::{Draft, Known, Moment, Value},
+    register::{Known, Moment, Value},
 };
 
-use super::{CLIENTS, Cell, HandOff, Mutant, Primary, Register, State};
+use super::{CLIENTS, Cell, Change, HandOff, Mutant, Primary, Register, State};
 
 impl Register {
     /// What `at` reads; with `opens`, a name that is not there is made.
@@ -41,23 +41,32 @@ impl Register {
     }
 
     /// Carries out a write, if the value is still the one that was read. The answer is its version.
-    pub(super) fn replace(&self, state: &mut State, draft: &Draft<u64>) -> Option<Option<u64>> {
+    pub(super) fn replace(&self, state: &mut State, change: &mut Change) -> Option<Option<u64>> {
         let version = state.cell.as_ref().map(|it| it.version);
-        if version != draft.seen && self.mutant != Mutant::IgnoresConditions {
-            return None;
-        }
-        // A claim has no deadline left in a grace period, and nothing else creates a value.
-        if draft.seen.is_none() && matches!(state.primary, Primary::InGrace(_)) {
-            return None;
-        }
+        let is_in_grace = matches!(state.primary, Primary::InGrace(_));
+        change.draw_token(state.last_token);
+        let value = match &*change {
+            Change::Write(draft) => {
+                (version == draft.seen || self.mutant == Mutant::IgnoresConditions).then_some(())?;
+                // A claim has no deadline left in a grace period, and nothing else creates a value.
+                (draft.seen.is_some() || !is_in_grace).then(|| draft.value.clone())?
+            }
+            edit => edit.edit(&state.cell.as_ref().filter(|_| !is_in_grace)?.value, None)?,
+        };
+        let Some(draft) = change.draft() else {
+            let cell = state.cell.as_mut()?;
+            // No write has it.
+            (cell.version, cell.value) = (cell.version + 100, Arc::new(value));
+            return Some(Some(cell.version));
+        };
         if self.fails_over {
             state.last_token = state.last_token.max(draft.value.last_token);
         }
-        let version = (!draft.entry.is_empty()).then_some(draft.value.write);
+        let version = (!value.entry.is_empty()).then_some(draft.value.write);
         let written = self.store_clock(state);
         state.cell = version.map(|version| Cell {
             version,
-            value: Arc::new(draft.value.clone()),
+            value: Arc::new(value),
             written,
         });
         for notice in &draft.notices {

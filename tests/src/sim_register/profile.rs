@@ -15,9 +15,9 @@ pub enum Profile {
     #[default]
     Plain,
     /// It acquires a free name in one round trip, sends the value with a hand-off, and returns the
-    /// row that defeats a write. Clients forget their own minimum holds.
+    /// row that defeats a write. Clients edit rows, and forget their own minimum holds.
     Postgres,
-    /// It has the last two of those, few connections, and rows that stay when they are free.
+    /// It has the last three of those, waiters that poll, few connections, and rows that stay when they are free.
     MySql,
     /// Like Kubernetes, it keeps free values, so clients detect rollbacks. Waiters poll, a write
     /// changes one key, and ages and dates are whole seconds. Tokens continue from a read's date.

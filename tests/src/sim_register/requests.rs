@@ -3,8 +3,8 @@
 use leasehold::backend::{
     CallContext, ClientId, Cursor, Failure,
     register::{
-        Change, Claim, Claimed, Found, Listener, Properties, Register, ScannedKeys, Swap, Swapped,
-        Written,
+        Change, Claim, Claimed, Edit, Edited, Found, Listener, Properties, Register, ScannedKeys,
+        Swap, Swapped, Written, with_token,
     },
 };
 
@@ -35,6 +35,17 @@ impl Way {
     fn profile(&self) -> Profile {
         self.shelf.server.profile
     }
+
+    /// In half of the schedules, every other client makes no edits, like one of the previous release.
+    fn is_former(&self) -> bool {
+        self.shelf.is_mixed && self.client.is_multiple_of(2)
+    }
+
+    /// PostgreSQL skips a row that another transaction has locked.
+    fn finds_row_locked(&self) -> bool {
+        let odds = self.weather.odds(self.weather.faults().refused);
+        self.profile() == Profile::Postgres && self.dice.chance(odds)
+    }
 }
 
 impl Register for Way {
@@ -43,6 +54,7 @@ impl Register for Way {
     fn properties(&self) -> Properties {
         let mut properties = Properties::new("simulated");
         properties.can_claim = self.profile() == Profile::Postgres;
+        properties.can_edit = self.profile().is_sql() && !self.is_former();
         properties.keeps_free_values = self.profile() == Profile::Bucket;
         properties.max_in_flight = match self.profile() {
             Profile::MySql => 8,
@@ -53,6 +65,7 @@ impl Register for Way {
         properties.pace = self.shelf.pace;
         properties.notifies = self.profile() != Profile::Bucket;
         properties.polls = self.profile() == Profile::MySql;
+        properties.has_cheap_reads = properties.polls;
         properties
     }
 
@@ -98,9 +111,7 @@ impl Register for Way {
         }
         let update = Update::new(&swap.change);
         let hinted = swap.hinted.map(str::to_owned);
-        // PostgreSQL skips a row that another transaction has locked.
-        let odds = self.weather.odds(self.weather.faults().refused);
-        let is_locked = self.profile() == Profile::Postgres && self.dice.chance(odds);
+        let is_locked = self.finds_row_locked();
         let swap = move |shelf: &Shelf| {
             let current = shelf.read(&update.key);
             let differs = |text| current.as_ref().is_none_or(|it| it.text != text);
@@ -112,6 +123,29 @@ impl Register for Way {
             (written, winner)
         };
         self.send(swap).await
+    }
+
+    async fn edit(&self, _: &CallContext, key: &str, edit: &Edit) -> Result<Edited<u64>, Failure> {
+        let (key, edit) = (key.to_owned(), edit.clone());
+        let (clock, is_locked) = (self.clock.clone(), self.finds_row_locked());
+        let edit = move |shelf: &Shelf| {
+            let token = (!is_locked)
+                .then(|| shelf.edit(&key, &edit, clock.now()))
+                .flatten();
+            Edited {
+                is_made: token.is_some(),
+                token: token.unwrap_or(0),
+                found: match edit {
+                    Edit::Append { .. } => shelf.open(&key),
+                    _ => shelf.read(&key),
+                },
+            }
+        };
+        self.send(edit).await
+    }
+
+    fn shows_unconfirmed_writes(&self) -> bool {
+        !self.properties().can_edit
     }
 
     fn take_hint(&self, key: &str) -> Option<Found<u64>> {
@@ -145,6 +179,35 @@ impl Shelf {
             self.put(key, "");
         }
         self.read(key)
+    }
+
+    /// Returns the token if the edit is made. `now` is on its client's clock.
+    fn edit(&self, key: &str, edit: &Edit, now: leasehold_core::Instant) -> Option<u64> {
+        let mut values = self.values.lock().unwrap();
+        let number = values.next();
+        let (version, text, written) = values.values.get_mut(key)?;
+        let age = self.clock.now() - *written;
+        let Edit::Prefix {
+            last_token,
+            notifications,
+            ..
+        } = edit
+        else {
+            (*text, *version) = (edit.apply(text, age, now, 0)?, number);
+            return Some(0);
+        };
+        let token = (number + 1).max(*last_token);
+        let fill = |(client, it): &(ClientId, String)| (client.clone(), with_token(it, token));
+        let update = Update {
+            key: key.to_owned(),
+            seen: None,
+            text: edit.apply(text, age, now, token)?,
+            is_free: false,
+            notifications: notifications.iter().map(fill).collect(),
+        };
+        drop(values);
+        self.apply(&update);
+        Some(token)
     }
 
     fn write(&self, updates: &[Update]) -> Written<u64> {

@@ -40,9 +40,10 @@ pub(super) type Tests = (&'static str, &'static str);
 pub(super) const SIMULATION: &str = "--test simulation";
 
 /// The tests that run the CLI of the previous release.
-pub(super) const RELEASED: [Tests; 2] = [
+pub(super) const RELEASED: [Tests; 3] = [
     ("--test cli", "released:: released_and_new_"),
     ("--test deployments", "released_and_new_"),
+    ("--test stores", "released_and_new_"),
 ];
 
 /// Some tests of one test program.

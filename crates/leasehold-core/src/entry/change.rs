@@ -16,7 +16,7 @@ impl Entry {
     }
 
     /// When the first waiter can be served if nobody does anything.
-    pub(super) fn next_change(&self) -> Instant {
+    pub(crate) fn next_change(&self) -> Instant {
         self.opens_for(self.queue.first().map(|first| first.mode))
     }
 

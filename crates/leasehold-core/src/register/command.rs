@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// How many can wait in one value, which is written as a whole.
-const QUEUE_LIMIT: usize = 256;
+pub(crate) const QUEUE_LIMIT: usize = 256;
 
 /// One thing to be done.
 #[derive(Clone, Debug)]

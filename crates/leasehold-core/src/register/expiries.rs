@@ -55,7 +55,11 @@ impl ObservedExpiries {
             }
             it.hold_until = it.granted;
         }
+        let mut next_ticket = 0;
         for it in &mut entry.queue {
+            // An appended waiter has not seen the tickets ahead of it.
+            it.ticket = it.ticket.max(next_ticket);
+            next_ticket = it.ticket.saturating_add(1);
             // One that is passed over wrongly comes back with its ticket.
             it.alive_until = end(&it.owner, 0, it.alive_until, age.taken_at_its_word());
         }

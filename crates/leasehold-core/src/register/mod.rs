@@ -15,8 +15,9 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Attempt, Busy, Counter, Instant, Owner, Queued,
-    entry::{Entry, Notice, NoticeKind, Turn},
+    Attempt, Busy, Counter, FencingToken, Instant, Owner, Queued,
+    acquisition::heartbeat,
+    entry::{Entry, Notice, NoticeKind, Turn, Waiter},
 };
 
 mod age;
@@ -27,6 +28,7 @@ mod grace;
 mod tests;
 mod value;
 
+pub(crate) use command::QUEUE_LIMIT;
 use expiries::ObservedExpiries;
 
 pub use age::{Age, Moment};
@@ -96,11 +98,51 @@ pub struct Draft<V> {
     pub matters: bool,
 }
 
+impl<V> Draft<V> {
+    /// Replaces the fencing token that it has minted last, which the store chooses in a prefix swap.
+    pub fn set_token(&mut self, token: FencingToken) {
+        let minted = core::mem::replace(&mut self.value.last_token, token.get());
+        let set = |it: &mut FencingToken| {
+            if it.get() == minted {
+                *it = token;
+            }
+        };
+        let members = (self.value.entry.members.iter_mut()).chain(&mut self.entry.members);
+        members.for_each(|it| set(&mut it.token));
+        for notice in &mut self.notices {
+            if let NoticeKind::Granted { token, .. } = &mut notice.kind {
+                set(token);
+            }
+        }
+        for answer in &mut self.answers {
+            if let Answer::Attempt(Attempt::Granted(grant)) = answer {
+                set(&mut grant.token);
+            }
+        }
+    }
+
+    /// After a cut, tells the first waiter to ask again if the name may come free before its next
+    /// heartbeat. Perhaps only the waiter that was cut knew that.
+    pub(crate) fn wake_first(&mut self, now: Instant) {
+        if let Some(first) = self.entry.queue.first()
+            && self.entry.next_change() < now.after(heartbeat(first.ttl))
+            && self.notices.iter().all(|it| it.owner != first.owner)
+        {
+            self.notices.push(Notice {
+                owner: first.owner.clone(),
+                session: None,
+                kind: NoticeKind::Again,
+            });
+            self.matters = true;
+        }
+    }
+}
+
 /// What one process knows of a name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NameCache<V> {
     expiries: ObservedExpiries,
-    /// What was written last, to begin with.
+    /// What was written or read last, to begin with.
     last: Option<Known<V>>,
     /// A write without an answer expects this version. It may still arrive.
     doubt: Option<Option<V>>,
@@ -133,6 +175,15 @@ impl<V: Clone + PartialEq> NameCache<V> {
     /// What this process wrote last, if nobody has asked for it since.
     pub const fn recall(&mut self) -> Option<Known<V>> {
         self.last.take()
+    }
+
+    /// Keeps an [observed](Self::observe) value for [`recall`](Self::recall).
+    pub(crate) fn keep(&mut self, known: Known<V>) {
+        self.last = Some(Known {
+            age: None,
+            floor: 0,
+            ..known
+        });
     }
 
     /// A value that a notification carried, to be used like one that is remembered: it proves
@@ -285,11 +336,14 @@ fn mark_expired(answer: &mut Answer, value: &Value) {
 
 /// Whether `after` differs from `before` only in heartbeats that will do for a while.
 fn is_much_like(before: &Entry, after: &Entry, now: Instant) -> bool {
-    let mut pairs = before.queue.iter().zip(&after.queue);
-    before.members == after.members
-        && before.queue.len() == after.queue.len()
-        && pairs.all(|(old, new)| {
+    before.members == after.members && are_much_like(&before.queue, &after.queue, now)
+}
+
+/// The same for waiters alone.
+pub(crate) fn are_much_like(before: &[Waiter], after: &[Waiter], now: Instant) -> bool {
+    before.len() == after.len()
+        && before.iter().zip(after).all(|(old, new)| {
             let same = old.owner == new.owner && old.ttl == new.ttl && old.min_hold == new.min_hold;
-            same && (old.alive_until - now) > (new.alive_until - now) * 3 / 4
+            same && (old == new || (old.alive_until - now) > (new.alive_until - now) * 3 / 4)
         })
 }

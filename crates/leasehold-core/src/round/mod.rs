@@ -4,6 +4,8 @@
 //! Three shortcuts save the read: a *claim* creates the value of a free name, a *hint* is the value
 //! that came with a hand-off, and a process remembers what it wrote last.
 //!
+//! On SQL, a contended name is mostly changed by the edits of `edit.rs`, which do not defeat each other.
+//!
 //! A round that keeps losing pauses, and then takes in the calls that have arrived since. So one
 //! successful write serves all calls of a process.
 
@@ -11,10 +13,12 @@ use alloc::{sync::Arc, vec, vec::Vec};
 use core::{mem, time::Duration};
 
 use crate::{
-    Attempt, Instant,
+    Attempt, Instant, Owner,
     register::{Answer, Command, Draft, Known, LocalClocks, NameCache},
 };
 
+mod edit;
+mod editing;
 mod last_read;
 mod name;
 mod pacing;
@@ -25,6 +29,7 @@ mod shedding;
 #[cfg(test)]
 mod tests;
 
+pub use edit::{Append, Prefix};
 pub use last_read::LastRead;
 pub use name::NameState;
 pub use pacing::Conditions;
@@ -45,6 +50,7 @@ pub struct Round<V> {
     source: Source,
     /// The version that the last lost write expected.
     lost_version: Option<Option<V>>,
+    edits: editing::Edits,
     /// It has retried since the last pause.
     has_retried: bool,
     /// When it began or last made a draft. Its next request is sent after that.
@@ -79,6 +85,13 @@ pub enum Step<V> {
     /// [`Round::lost`]. Except in a repeat, the caller must report a win to [`NameState::wrote`], and
     /// an unanswered or cancelled write to [`NameCache::unanswered`].
     Write(Draft<V>),
+    /// Append these waiters to the value of that version or a later one, and call [`Round::edited`].
+    Append(Append, Option<V>),
+    /// The same to cut these waiters out.
+    Cut(Vec<Owner>, Option<V>),
+    /// As [`Write`](Self::Write), but only for the beginning of the value, so the draft's value has
+    /// no queue. Except in a repeat, the caller reports a win to [`NameState::swapped`].
+    Swap(Draft<V>, Prefix),
     /// Wait until then, call [`Round::retain`], and then [`Round::resume`].
     Pause(Instant),
     /// The round ends without a write.
@@ -104,15 +117,21 @@ impl<V: Clone + PartialEq> Round<V> {
             copy,
             source: Source::Store,
             lost_version: None,
+            edits: editing::Edits::default(),
             has_retried: false,
             stepped_at: Instant::ORIGIN,
         }
     }
 
-    /// Whether it may start from a hint, which is for the renewal that follows a hand-off.
-    pub fn wants_hint(&self, name: &NameState<V>) -> bool {
-        let is_renewal = matches!(*self.commands, [Command::Renew(_)]);
-        is_renewal && !self.is_repeat() && name.claim_deadline.is_none()
+    /// Whether it may start from a hint, which is for the first call after a hand-off.
+    pub fn wants_hint(&self, name: &NameState<V>, conditions: &Conditions) -> bool {
+        let is_useful = match *self.commands {
+            [Command::Renew(_)] => true,
+            // A compare-and-swap would have to read the floor for its token.
+            [Command::Release(..)] => conditions.can_edit,
+            _ => false,
+        };
+        is_useful && !self.is_repeat() && name.claim_deadline.is_none()
     }
 
     /// The first step.
@@ -173,21 +192,39 @@ impl<V: Clone + PartialEq> Round<V> {
         known: Known<V>,
         base: u64,
         conditions: &Conditions,
-        clocks: LocalClocks,
+        mut clocks: LocalClocks,
     ) -> Step<V> {
-        let name = self.copy.as_mut().unwrap_or(name);
+        let may_edit = self.may_edit(&known, conditions) && clocks.grace.is_none();
         self.retries.start(conditions.now);
+        let asked_at = mem::replace(&mut self.stepped_at, conditions.now);
+        if let Some(read) = self.await_append(name, &known, asked_at) {
+            return read;
+        }
+        if may_edit && let Some(cut) = self.cut(&known) {
+            return cut;
+        }
+        let state = self.copy.as_mut().unwrap_or(name);
         let has_raced = self.has_retried || self.retries.pauses > 0;
         if has_raced && self.lost_version.as_ref() != Some(&known.version) {
-            name.overtaken_at = Some(conditions.now);
+            state.overtaken_at = Some(conditions.now);
         }
         let last_token = known.value.last_token;
-        let draft = name.draft(known, &self.commands, base, conditions, clocks);
-        let asked_at = mem::replace(&mut self.stepped_at, conditions.now);
+        let (stored, now) = (may_edit.then(|| known.clone()), clocks.now);
+        // The attempt that has just appended its line needs no heartbeat.
+        clocks.is_polled |= self.edits.has_appended;
+        let mut draft = state.draft(known, &self.commands, base, conditions, clocks);
+        if self.edits.has_cut_watcher {
+            draft.wake_first(now);
+        }
         if self.source == Source::Store {
             // A holder's renewal can cause one pause. After more, the contention is what to report.
             let is_starved = self.retries.pauses > 1;
-            name.last_read = (!is_starved).then(|| LastRead::new(asked_at, &draft));
+            state.last_read = (!is_starved).then(|| LastRead::new(asked_at, &draft));
+        }
+        if let Some(stored) = stored
+            && let Some(step) = self.edit(name, stored, &mut draft, now, conditions)
+        {
+            return step;
         }
         let mints_token = draft.value.last_token != last_token;
         match self.source {
@@ -195,12 +232,12 @@ impl<V: Clone + PartialEq> Round<V> {
             Source::Store => Step::Done(draft.answers),
             // Any other value proves nothing until a write has replaced it. A new token also needs
             // the store's current floor, because a failover may have lost commits.
-            _ if draft.matters && !mints_token => Step::Write(draft),
+            _ if draft.matters && !mints_token && !self.opens() => Step::Write(draft),
             _ => self.read_at(None),
         }
     }
 
-    /// The write that expected the version `seen` has lost, to `winner` if the store returned it.
+    /// The write or edit that expected the version `seen` has lost, to `winner` if the store returned it.
     pub fn lost(
         &mut self,
         name: &mut NameState<V>,
@@ -212,6 +249,9 @@ impl<V: Clone + PartialEq> Round<V> {
         // Until the version changes, a copy of this write may still be committing. The retry may
         // have other commands, and only its write can stop that copy.
         let may_commit = winner.as_ref().is_none_or(|it| it.version == seen);
+        self.edits.answered(name, false);
+        let is_again = self.lost_version.as_ref() == Some(&seen);
+        self.edits.refusals = u8::from(may_commit) * (1 + u8::from(is_again));
         let cache = &mut self.copy.as_mut().unwrap_or(name).cache;
 
         cache.lost(seen.clone(), may_commit);
@@ -267,6 +307,7 @@ impl<V: Clone + PartialEq> Round<V> {
         if !arrived.is_empty() {
             self.commands = self.commands.iter().chain(arrived).cloned().collect();
             self.backoff_deadline = self.backoff_deadline.min(backoff_deadline);
+            self.edits.made = 0;
             self.retries.extend(arrived, now);
         }
         match self.commands.is_empty() {
@@ -281,7 +322,7 @@ impl<V: Clone + PartialEq> Round<V> {
         if self.source == Source::Assumed && !maybe_sent {
             name.claim_deadline = None;
         }
-        maybe_sent || self.lost_version.is_some() || self.is_repeat()
+        maybe_sent || self.lost_version.is_some() || self.edits.has_appended || self.is_repeat()
     }
 
     pub const fn source(&self) -> Source {

@@ -4,10 +4,10 @@ use alloc::{borrow::Cow, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Answer, Command, Conditions, Draft, Holds, Known, LastRead, LocalClocks, NameCache,
+    Answer, Command, Conditions, Draft, Holds, Known, LastRead, LocalClocks, NameCache, edit,
     pacing::QueuePacing, shedding::Shedding,
 };
-use crate::{Attempt, Busy, Instant, register::Everyone};
+use crate::{Attempt, Busy, Grant, Instant, Request, entry::Entry, register::Everyone};
 
 /// When a refused waiter tries again. No other process knows of it, so none notifies it.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -18,6 +18,8 @@ pub struct NameState<V> {
     pub cache: NameCache<V>,
     /// Until when an unanswered claim may still be granted.
     pub claim_deadline: Option<Instant>,
+    /// Until when an unanswered append may still add a waiter.
+    pub append_deadline: Instant,
     /// When a retry last found another's write, unless a write has succeeded since.
     pub overtaken_at: Option<Instant>,
     pub last_read: Option<LastRead>,
@@ -31,6 +33,7 @@ impl<V> Default for NameState<V> {
         Self {
             cache: NameCache::default(),
             claim_deadline: None,
+            append_deadline: Instant::ORIGIN,
             overtaken_at: None,
             last_read: None,
             holds: Holds::default(),
@@ -56,6 +59,13 @@ impl<V: Clone + PartialEq> NameState<V> {
         let observe = || self.cache.observe(&known, now);
         let refused = (self.pacing).admit(stored, observe, &mut commands, conditions, &mut clocks);
         for &index in &refused {
+            commands.to_mut()[index] = Command::EXPIRE;
+        }
+        let mut found = Vec::new();
+        if conditions.reads_grants && known.age.is_some() && clocks.grace.is_none() {
+            found = self.found_grants(&known, &commands, base, now);
+        }
+        for &(index, _) in &found {
             commands.to_mut()[index] = Command::EXPIRE;
         }
         // Only a draft tells who would have to queue, and behind whom.
@@ -90,7 +100,38 @@ impl<V: Clone + PartialEq> NameState<V> {
                 draft.answers[index] = Answer::Attempt(Attempt::Busy(busy));
             }
         }
+        for (index, grant) in found {
+            draft.answers[index] = Answer::Attempt(Attempt::Granted(grant));
+        }
         draft
+    }
+
+    /// The waiters among `commands` to whom `known` shows a hand-off. Like a notification, that
+    /// needs no write, unless a failover may have lost a greater token than theirs.
+    fn found_grants(
+        &mut self,
+        known: &Known<V>,
+        commands: &[Command],
+        base: u64,
+        now: Instant,
+    ) -> Vec<(usize, Grant)> {
+        let grant = |entry: &Entry, request: &Request| {
+            let member = entry.members.iter().find(|it| it.owner == request.owner)?;
+            let has_queued = request.wait?.ticket.is_some() && request.min_hold.is_none();
+            let is_newest = entry.members.iter().all(|it| it.token <= member.token);
+            let is_held = !member.kept && member.mode == request.mode && member.expires > now;
+            (has_queued && is_held && is_newest && member.token.get() > base)
+                .then(|| Grant::found(member.token, request.ttl))
+        };
+        let mut found = Vec::new();
+        for (index, command) in commands.iter().enumerate() {
+            if let Command::Acquire(request) = command
+                && (known.value.entry.members.iter()).any(|it| it.owner == request.owner)
+            {
+                found.extend(grant(&self.cache.observe(known, now), request).map(|it| (index, it)));
+            }
+        }
+        found
     }
 
     /// The store has granted the claim that `draft` describes.
@@ -108,7 +149,20 @@ impl<V: Clone + PartialEq> NameState<V> {
         }
     }
 
-    /// Takes the value that this process wrote last, if `commands` should start from it.
+    /// The store has swapped in the beginning of `draft`, and may have returned the value by `now`.
+    pub fn swapped(&mut self, draft: &Draft<V>, known: Option<Known<V>>, now: Instant) {
+        self.wrote(draft, None, false);
+        if let Some(known) = known {
+            self.cache.observe(&known, now);
+            self.cache.keep(known);
+        }
+    }
+
+    pub(super) fn is_shedding(&self, now: Instant) -> bool {
+        self.shedding.is_active(now)
+    }
+
+    /// Takes the value that this process wrote or read last, if `commands` should start from it.
     pub(super) fn recall(
         &mut self,
         commands: &[Command],
@@ -116,14 +170,18 @@ impl<V: Clone + PartialEq> NameState<V> {
     ) -> Option<Known<V>> {
         let last = self.cache.recall()?;
         let queue = &last.value.entry.queue;
+        // Only a read tells whether a join must stay out of the queue.
+        let is_careful = self.is_shedding(conditions.now) || self.pacing.has_churn(conditions.now);
         let needs_read = |command: &Command| match command {
+            Command::Acquire(_) if conditions.can_edit => is_careful || !edit::joins(command),
+            Command::Release(..) if conditions.can_edit => false,
             // Otherwise the last writer would win every race.
             Command::Acquire(_) => true,
             // Another process has probably handed the lock to this waiter since.
             Command::Release(owner, _) => queue.iter().any(|it| it.owner == *owner),
             _ => false,
         };
-        let has_heartbeats = conditions.waiters_poll && !queue.is_empty();
+        let has_heartbeats = conditions.waiters_poll && !conditions.can_edit && !queue.is_empty();
         (!has_heartbeats && !commands.iter().any(needs_read)).then_some(last)
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// From this latency on, a read and a write take half the time between two heartbeats.
-const SLOW: Duration = Duration::from_millis(750);
+pub(super) const SLOW: Duration = Duration::from_millis(750);
 
 /// The bytes of a holder or waiter in a value, besides its owner and its note.
 const LINE: usize = 100;
@@ -45,6 +45,10 @@ pub struct Conditions {
     pub write_latency: Duration,
     pub waiters_poll: bool,
     pub can_claim: bool,
+    /// The store makes the edits of `edit.rs`.
+    pub can_edit: bool,
+    /// Waiters poll for their grants, and a grant that a read shows is as durable as a write.
+    pub reads_grants: bool,
     pub max_value_bytes: usize,
 }
 
@@ -98,6 +102,11 @@ impl QueuePacing {
         refused
     }
 
+    /// Whether this process has lately withdrawn a waiter. `now` is that of [`Conditions`].
+    pub(super) fn has_churn(&self, now: Instant) -> bool {
+        self.withdrawn_at.is_some_and(|it| now - it < CHURN)
+    }
+
     /// Spreads heartbeats, and returns the attempts that must not join the queue yet.
     fn pace(
         &mut self,
@@ -108,8 +117,8 @@ impl QueuePacing {
         clocks: &mut LocalClocks,
     ) -> Vec<usize> {
         let now = clocks.now;
-        self.record(stored, commands, now);
-        let has_churn = self.withdrawn_at.is_some_and(|it| now - it < CHURN);
+        self.record(stored, commands, conditions.now);
+        let has_churn = self.has_churn(conditions.now);
         let is_queued =
             |it: &Command| matches!(it, Command::Acquire(it) if place(stored, &it.owner).is_some());
         if !has_churn && !commands.iter().any(is_queued) {
@@ -140,7 +149,10 @@ impl QueuePacing {
             };
             let left = entry.queue[place].alive_until - now;
             let outlasts_wait = left > (wait.give_up - conditions.now).saturating_add(LATE_EXIT);
-            if left >= enough || outlasts_wait {
+            // A reserve can wait for the first heartbeat.
+            let is_new = (wait.patience * 3 / 4..=wait.patience).contains(&left);
+            if left >= enough || outlasts_wait || is_new && conditions.can_edit && clocks.is_polled
+            {
                 // A heartbeat that changes nothing is not written.
                 (wait.patience, clocks.is_polled) = (left, true);
             } else {

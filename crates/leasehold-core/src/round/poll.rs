@@ -5,8 +5,10 @@
 
 use core::time::Duration;
 
+use super::Conditions;
 use crate::{
     FencingToken, Instant, Owner,
+    acquisition::WATCHFUL,
     register::{Known, WRITTEN},
 };
 
@@ -46,12 +48,23 @@ impl Holds {
     }
 
     /// How long the waiter at `place` sleeps at most, or `None` if it gains nothing by reading
-    /// sooner than usual. Each waiter ahead of it needs two round trips of this `latency`.
-    pub fn poll_interval(&self, place: u32, latency: Duration) -> Option<Duration> {
-        // Zero would mean "ask again at once".
+    /// sooner than usual. Each waiter ahead of it needs one round trip with edits, and two without.
+    pub fn poll_interval(&self, place: u32, conditions: &Conditions) -> Option<Duration> {
+        // Zero means "ask again at once", which only a young holder justifies.
         const SHORTEST: Duration = Duration::from_millis(1);
-        let hold = self.age.max(self.previous_age);
-        let interval = (hold / 2).saturating_add(latency.saturating_mul(place).saturating_mul(2));
-        (self.holder.is_some() && !self.is_local).then_some(interval.max(SHORTEST))
+        let (hold, latency) = (self.age.max(self.previous_age), conditions.latency);
+        // A holder's age includes the round trips in which it learns of its grant and releases it.
+        let is_young = conditions.can_edit && hold < latency * 2;
+        // Further back, the acquisition scales the interval by the place.
+        let interval = match conditions.can_edit {
+            true => hold.saturating_sub(latency * 2) / 2 + latency * place.min(WATCHFUL),
+            false => hold / 2 + latency * place * 2,
+        };
+        let interval = if is_young {
+            interval
+        } else {
+            interval.max(SHORTEST)
+        };
+        (self.holder.is_some() && !self.is_local).then_some(interval)
     }
 }

@@ -1,4 +1,4 @@
-//! Load shedding: a waiter stays out of a long queue that it has no time to pass.
+//! Load shedding: a waiter stays out of a queue that it has no time to pass.
 //!
 //! Joining and leaving are two writes, and each can defeat a hand-off. If calls arrive faster than
 //! the lock can serve them, those writes leave it no grants at all. A waiter that is shed only
@@ -28,8 +28,9 @@ mod tests;
 /// take at most a fifth of all writes to join and leave, however slow the queue is.
 const SLOWEST_HAND_OFF: u32 = 10;
 
-/// Nor is a hand-off much faster than so many writes.
-const FASTEST_HAND_OFF: u32 = 2;
+/// Appends can fill even a short queue with waiters that are about to give up. So with edits, a waiter
+/// needs the time of so many writes for each of the first hand-offs.
+const FRONT_HAND_OFF: u32 = 3;
 
 /// How long a process goes on shedding after its last timeout or shed call.
 const MEMORY: Duration = Duration::from_secs(30);
@@ -55,14 +56,20 @@ struct Outlook {
     /// They go to several clients. The waiters of one client share their writes, and so do no harm.
     has_several_clients: bool,
     pace: Duration,
+    /// What each of the first hand-offs is expected to take at least.
+    front_pace: Duration,
     longest_timeout: Duration,
 }
 
 impl Outlook {
     /// Whether a waiter with this much time `left` stays out of the queue.
     fn sheds(self, left: Duration) -> bool {
-        let is_long = self.has_several_clients && self.hand_offs as usize >= SHORT_QUEUE;
-        is_long && left < self.pace * self.hand_offs && !is_much_shorter(self.longest_timeout, left)
+        let is_long = self.hand_offs as usize >= SHORT_QUEUE;
+        let is_slow = is_long && left < self.pace * self.hand_offs;
+        let is_hopeless = left < self.front_pace * self.hand_offs.min(SHORT_QUEUE as u32);
+        self.has_several_clients
+            && (is_slow || is_hopeless)
+            && !is_much_shorter(self.longest_timeout, left)
     }
 }
 
@@ -98,8 +105,13 @@ impl Shedding {
         if served.any(|wait| now - wait.start < limit(wait) * 3 / 4) {
             self.failing_since = None;
         }
-        let still_queued = (live.iter()).filter_map(|it| self.joined.remove_entry(&it.owner));
-        self.joined = still_queued.collect();
+        // A waiter that withdraws may have cut its line out already.
+        let is_holder = |owner: &Owner| entry.members.iter().any(|it| it.owner == *owner);
+        let withdraws = |owner: &Owner| {
+            let is_it = |it: &Command| matches!(it, Command::Release(it, _) if it == owner);
+            conditions.can_edit && commands.iter().any(is_it) && !is_holder(owner)
+        };
+        (self.joined).retain(|it, _| live.iter().any(|live| live.owner == *it) || withdraws(it));
         let has_stayed = !self.joined.is_empty();
         let slowest = conditions.write_latency * SLOWEST_HAND_OFF;
         (self.progress).observe(&live, has_stayed, self.longest_timeout, slowest, now);
@@ -154,11 +166,16 @@ impl Shedding {
                     hand_offs: hand_offs(ahead.iter().copied()),
                     has_several_clients: ahead.windows(2).any(differ),
                     pace: self.progress.pace(),
+                    front_pace: conditions.write_latency
+                        * FRONT_HAND_OFF
+                        * u32::from(conditions.can_edit),
                     longest_timeout: self.longest_timeout,
                 };
                 if outlook.sheds(left) {
+                    self.joined.remove(&waiter.owner);
                     // Nobody notifies it, so it must be back before the lock can stand idle.
-                    let drained = conditions.write_latency * FASTEST_HAND_OFF * outlook.hand_offs;
+                    let writes = if conditions.can_edit { 1 } else { 2 };
+                    let drained = conditions.write_latency * writes * outlook.hand_offs;
                     shed.push((index, drained.min(left / 2)));
                     if !is_much_shorter(left, self.longest_timeout) {
                         self.active_until = conditions.now.after(MEMORY);

@@ -12,6 +12,8 @@ pub(super) const POSTGRES: Conditions = Conditions {
     write_latency: Duration::ZERO,
     waiters_poll: false,
     can_claim: true,
+    can_edit: false,
+    reads_grants: false,
     max_value_bytes: usize::MAX,
 };
 

@@ -73,9 +73,10 @@ pub async fn the_event_repeats_the_last_number(store: &Store) {
     let lease = holder.take("numbered").await;
     let (wait, queued) = waiter.queue("numbered").await;
     for seq in 1..=3 {
-        waiter
-            .queued(&waiting(wait.clone(), seq, Some(queued.ticket)))
-            .await;
+        let mut attempt = waiting(wait.clone(), seq, Some(queued.ticket));
+        // A store whose waiters poll does not process an attempt that changes little.
+        (attempt.wait.iter_mut()).for_each(|it| it.patience *= 1 << seq);
+        waiter.queued(&attempt).await;
     }
     holder.release("numbered", &lease.owner).await;
     waiter.notified_of_turn(&wait, 3).await;

@@ -13,8 +13,12 @@
 //! 4. It applies the commands to the value. The resulting *draft* has the caller as a holder or waiter.
 //! 5. [`Register::write`] stores the draft if the version is unchanged, and only then does the caller
 //!    get its answer. Otherwise the round applies the commands again, to the newer value.
+//!
+//! On SQL, a join, a withdrawal and a holder's write on a contended name are *edits* instead (`edit.rs`).
 
 mod draft;
+mod edit;
+mod editing;
 mod execute;
 mod hand_off;
 #[cfg(any(feature = "bucket", feature = "kubernetes"))]
@@ -38,8 +42,8 @@ mod unwind;
 pub(crate) mod wire;
 mod work;
 
-#[cfg(feature = "mysql-store")]
-pub(crate) use hand_off::NEXT_UP;
+#[doc(hidden)]
+pub use edit::{Edit, Edited, with_token};
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) use interface::SWEEP_STEP;
 pub use interface::{

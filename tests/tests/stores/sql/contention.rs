@@ -72,7 +72,7 @@ async fn a_lost_swap_returns_the_row_on_mysql() {
 }
 
 #[tokio::test]
-async fn a_postgres_hand_off_carries_the_row_unless_it_is_too_long() {
+async fn a_postgres_hand_off_carries_the_row_or_its_beginning() {
     let server = PostgresServer::start();
     let (holder, waiter) = (postgres(&server).await, postgres(&server).await);
     let (mut events, table) = (
@@ -107,7 +107,18 @@ async fn a_postgres_hand_off_carries_the_row_unless_it_is_too_long() {
             async { while !matches!(events.recv().await.unwrap(), Event::Granted { .. }) {} };
         tokio::time::timeout(SOON, granted).await.unwrap();
     }
-    assert!(table.take_hint("long").is_none());
+    let row = table
+        .read(CallContext::NORMAL, "long")
+        .await
+        .unwrap()
+        .unwrap();
+    let beginning = table.take_hint("long").unwrap().text;
+    assert!(
+        row.text
+            .strip_prefix(&beginning)
+            .unwrap()
+            .starts_with("waits ")
+    );
     let (hint, row) = (
         table.take_hint("x").unwrap(),
         table.read(CallContext::NORMAL, "x").await.unwrap().unwrap(),

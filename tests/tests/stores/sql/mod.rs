@@ -1,5 +1,7 @@
 //! The SQL stores under server errors, unusual session defaults and altered tables.
 
+use std::time::Duration;
+
 use leasehold::{
     Client, ErrorKind, FencingToken,
     backend::{
@@ -12,7 +14,9 @@ use crate::common::{SOON, connect, enqueue, patient, retry, until};
 
 mod connection_limit;
 mod contention;
+mod edits;
 mod failover;
+mod hot_lock;
 mod mysql;
 mod postgres;
 mod promotion;
@@ -47,10 +51,11 @@ async fn attempt(store: &impl Backend, name: &str) -> Outcome {
     Ok(())
 }
 
-/// Hands a lock on, and tells whether the waiter has started on the short lease.
-async fn starts_early(holder: &Client, waiter: &Client) -> bool {
+/// Hands a lock on after `hold`, and tells whether the waiter has started on the short lease.
+async fn starts_early(holder: &Client, waiter: &Client, hold: Duration) -> bool {
     let guard = holder.lock("handed").acquire().await.unwrap();
     let waiting = enqueue(holder, waiter.lock("handed")).await;
+    tokio::time::sleep(hold).await;
     guard.release().await.unwrap();
     let next = waiting.await.unwrap();
     let is_short = next.remaining().as_secs() < 9;

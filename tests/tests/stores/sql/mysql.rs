@@ -423,12 +423,13 @@ async fn a_waiter_confirms_its_grant_on_a_semi_synchronous_server() {
     let db = Database::on(&server, "semi_sync").await;
     let (holder, waiter) = (db.client().await, db.client().await);
     until("an early start", async || {
-        starts_early(&holder, &waiter).await
+        starts_early(&holder, &waiter, Duration::ZERO).await
     })
     .await;
     server.sql("SET GLOBAL rpl_semi_sync_master_enabled = 1");
     let (holder, waiter) = (db.client().await, db.client().await);
-    for _ in 0..5 {
-        assert!(!starts_early(&holder, &waiter).await);
+    // After a brief hold it polls the row, and after a longer one it reads a notification.
+    for hold in [0, 0, 0, 600, 600].map(Duration::from_millis) {
+        assert!(!starts_early(&holder, &waiter, hold).await, "{hold:?}");
     }
 }

@@ -19,6 +19,7 @@ fn a_waiter_stays_out_only_if_every_condition_holds() {
         hand_offs: 40,
         has_several_clients: true,
         pace: 5 * WRITE,
+        front_pace: Duration::ZERO,
         longest_timeout: 10 * SECOND,
     };
     let sheds = |left, change: fn(&mut Outlook)| {
@@ -31,6 +32,8 @@ fn a_waiter_stays_out_only_if_every_condition_holds() {
     assert!(!sheds(WRITE, |it| it.has_several_clients = false));
     assert!(!sheds(WRITE, |it| it.hand_offs = 7), "the queue is short");
     assert!(sheds(WRITE, |it| it.hand_offs = 8));
+    assert!(sheds(WRITE, |it| (it.hand_offs, it.front_pace) = (2, WRITE)));
+    assert!(!sheds(2 * WRITE, |it| (it.hand_offs, it.front_pace) = (2, WRITE)));
     assert!(!sheds(SECOND, |it| it.longest_timeout = SECOND / 2));
 }
 

@@ -15,6 +15,7 @@ use leasehold_core::{
 
 use super::{
     Config,
+    edits::Reading,
     failure::Error,
     link::{Link, Reply},
     schema::{self, RESTORE_GRACE},
@@ -57,6 +58,7 @@ pub(super) struct Epoch {
     started: AtomicU64,
     /// The highest that was read.
     floor: AtomicU64,
+    pub(super) reading: Mutex<Option<Reading>>,
     /// Whether an epoch was ever read.
     is_known: AtomicBool,
     /// The identity as it was last checked: when, and on which server.
@@ -191,6 +193,12 @@ impl Epoch {
             link.recheck();
         }
         self.floor.fetch_max(stored.floor, SeqCst);
+        *self.reading.lock() = Some(Reading {
+            salt: server.salt,
+            is_semi_sync: server.semi_sync.is_some(),
+            floor: stored.floor,
+            clocks: (stored.now, now),
+        });
         self.is_known.store(true, SeqCst);
         Ok((stored.floor, Standing::Current))
     }

@@ -72,6 +72,8 @@ enum Request<'a> {
     Execute(&'a str),
     /// The writes for a server, and a query whose result follows a single write that matched no row.
     Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), Option<&'a str>),
+    /// Writes that are committed whether or not they match a row, and a query that follows them.
+    Edit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), &'a str),
 }
 
 /// The server, and its results after that of the guard.
@@ -200,6 +202,20 @@ impl Link {
         }
     }
 
+    /// Commits `writes` and runs `query` in one request. Returns whether they changed any row, or
+    /// `None` if they lost a conflict, or if there are none for this server.
+    pub(super) async fn edit(
+        &self,
+        cx: &CallContext,
+        writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
+        query: &str,
+    ) -> Result<Option<(bool, Reply)>, Error> {
+        match self.request(cx, Request::Edit(&writes, query)).await {
+            Err(error) if error.class == Class::Conflict => Ok(None),
+            reply => Ok(reply?.map(|it| (it.1[0].affected > 0, Reply::of_last_statement(it)))),
+        }
+    }
+
     async fn retrying(&self, cx: &CallContext, request: Request<'_>) -> Result<Response, Error> {
         let mut retries = 0..RETRIES;
         loop {
@@ -225,7 +241,7 @@ impl Link {
         let writes = match request {
             Request::Read(_) | Request::Poll(_) => false,
             Request::Open { writes, .. } => writes,
-            Request::Execute(_) | Request::Commit(..) => true,
+            Request::Execute(_) | Request::Commit(..) | Request::Edit(..) => true,
         };
         self.pool.take(cx, writes, skips_ping).await
     }
@@ -254,7 +270,8 @@ impl Link {
                 }
                 Err(error) => error,
             };
-            let may_be_guard = error.completed == 0 || matches!(request, Request::Commit(..));
+            let may_be_guard =
+                error.completed == 0 || matches!(request, Request::Commit(..) | Request::Edit(..));
             if may_be_guard && matches!(error.number, Some(SEVERAL_ROWS | UNKNOWN_VARIABLE)) {
                 self.pool.clear();
                 let moved = Failure::unavailable("the server's role in replication has changed");
@@ -311,16 +328,31 @@ impl Link {
                 let mut results = pooled.run(format!("{guard}; {script}")).await?;
                 return Ok((results.len() > 1).then(|| results.split_off(1)));
             }
-            Request::Commit(..)
+            Request::Commit(..) | Request::Edit(..)
                 if self.config().requires_semi_sync && server.semi_sync.is_none() =>
             {
                 return Err(semi_sync::disabled().into());
+            }
+            Request::Edit(writes, query) => {
+                let (writes, commit) = (writes(&server), server.ending("COMMIT"));
+                let mut script = vec![guard.as_str()];
+                let last = match &writes[..] {
+                    [] => return Ok(None),
+                    [write] => write,
+                    _ => {
+                        script.push("START TRANSACTION");
+                        script.extend(writes.iter().map(String::as_str));
+                        &commit
+                    }
+                };
+                let (written, read) = self.conclude(pooled, &script, last, Some(query)).await?;
+                return Ok(Some(Vec::from_iter([written].into_iter().chain(read))));
             }
             Request::Commit(writes, query) => (writes(&server), query),
         };
         let is_made = match &writes[..] {
             [] => false,
-            [write] => match self.conclude(pooled, [guard, write], query).await? {
+            [write] => match self.conclude(pooled, &[guard], write, query).await? {
                 (written, Some(read)) if written.affected == 0 => return Ok(Some(vec![read])),
                 (written, _) => written.affected > 0,
             },
@@ -332,7 +364,7 @@ impl Link {
                 let made = results.iter().skip(3).filter(|it| it.affected > 0);
                 let is_made = made.count() == writes.len();
                 if is_made {
-                    self.conclude(pooled, [END, &server.ending("COMMIT")], None)
+                    self.conclude(pooled, &[END], &server.ending("COMMIT"), None)
                         .await?;
                 } else {
                     roll_back(pooled).await?;
@@ -344,25 +376,30 @@ impl Link {
     }
 
     /// Runs `first`, then `commit`, then `query` among the checks that make the commit count.
-    /// Returns the results of the last two.
+    /// Returns how many rows the first two have changed, and the result of the last.
     async fn conclude(
         &self,
         pooled: &mut PooledConnection<'_>,
-        [first, commit]: [&str; 2],
+        first: &[&str],
+        commit: &str,
         query: Option<&str>,
     ) -> Result<(ResultSet, Option<ResultSet>), Error> {
         let server = Arc::clone(&pooled.session.server);
         let status = server.semi_sync.map(|_| semi_sync::STATUS);
         let statements = [
-            Some(first),
             status,
             Some(commit),
             status,
             query,
             Some(server.guard.as_str()),
         ];
-        let statements: Vec<&str> = statements.into_iter().flatten().collect();
-        let at = 1 + usize::from(status.is_some());
+        let statements = Vec::from_iter(
+            first
+                .iter()
+                .copied()
+                .chain(statements.into_iter().flatten()),
+        );
+        let at = first.len() + usize::from(status.is_some());
         let mut results = pooled
             .run(statements.join("; "))
             .await
@@ -380,7 +417,11 @@ impl Link {
             semi_sync.check((&before, &after), self.config().requires_semi_sync)?;
         }
         let read = query.map(|_| results.remove(statements.len() - 2));
-        Ok((results.swap_remove(at), read))
+        let (rows, affected) = (
+            Vec::new(),
+            results[..=at].iter().map(|it| it.affected).sum(),
+        );
+        Ok((ResultSet { rows, affected }, read))
     }
 }
 

@@ -28,6 +28,7 @@ use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
 mod config;
 mod connection;
+mod edits;
 mod endpoint;
 mod epoch;
 mod failure;

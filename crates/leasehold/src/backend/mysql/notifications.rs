@@ -1,8 +1,8 @@
 //! What other processes have to tell the clients of this one.
 //!
 //! The server cannot tell anybody by itself, so this asks: ten times a second while somebody here
-//! waits, never while the clients are idle, and else once a second. A waiter that is told that its
-//! turn is near asks almost without a pause, for a moment.
+//! waits, never while the clients are idle, and else once a second. While holds are brief, waiters
+//! find their grants sooner by reading the lock's row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use super::{link::Link, statement::literal};
 use crate::{
     backend::{
         CallContext, ClientId, Failure,
-        register::{Change, Listener, NEXT_UP, catch_panic, wire},
+        register::{Change, Listener, catch_panic, wire},
     },
     sync::Mutex,
     task::spawn_on,
@@ -38,16 +38,9 @@ struct State {
     listeners: BTreeMap<String, Listener>,
     /// When a listener was last seen in a queue. A waiter reads its row every three seconds.
     queued: Option<Instant>,
-    /// When a waiter here was told [`NEXT_UP`], unless other notifications have come since.
-    next_up: Option<Instant>,
-    /// When this process handed a lock off, and would be next up if it came back.
-    may_return: Option<Instant>,
     reader: Option<JoinHandle<()>>,
 }
 
-/// The pause between polls of a waiter that is next up, and for how long that applies.
-const RAPID: Duration = Duration::from_millis(4);
-const RAPID_SPAN: Duration = Duration::from_millis(150);
 const EAGER: Duration = Duration::from_millis(100);
 const CALM: Duration = Duration::from_secs(1);
 const LAST_SIGN: Duration = Duration::from_secs(5);
@@ -87,20 +80,11 @@ impl Notifications {
 
     /// Takes in a change that is about to be sent. Returns the statement that stores its notifications.
     pub(super) fn sending(&self, change: &Change<'_, i64>, now: Instant) -> Option<String> {
-        let mut rows = Vec::new();
-        for (client, message) in change.notifications {
-            let client = client.to_string();
-            let mut state = self.state.lock();
-            if message == NEXT_UP && state.listeners.contains_key(&client) {
-                state.may_return = Some(now);
-            } else {
-                rows.push(format!(
-                    "({}, UTC_TIMESTAMP(6), {})",
-                    literal(&client),
-                    literal(message)
-                ));
-            }
-        }
+        let row = |(client, message): &(ClientId, String)| {
+            let (client, message) = (literal(client.as_str()), literal(message));
+            format!("({client}, UTC_TIMESTAMP(6), {message})")
+        };
+        let rows = Vec::from_iter(change.notifications.iter().map(row));
         self.observe(change.text, now);
         let insert = "INSERT INTO leasehold_news (client, written, message) VALUES";
         (!rows.is_empty()).then(|| format!("{insert} {}", rows.join(", ")))
@@ -118,14 +102,7 @@ impl Notifications {
         let mut state = self.state.lock();
         let mut clients = value.entry.queue.iter().map(|it| it.owner.client());
         if clients.any(|it| state.listeners.contains_key(&it.to_string())) {
-            let has_returned = state
-                .may_return
-                .take()
-                .is_some_and(|it| now - it < RAPID_SPAN);
-            if has_returned {
-                state.next_up = Some(now);
-            }
-            if has_returned || !state.has_waiters(now) {
+            if !state.has_waiters(now) {
                 self.wake.notify_one();
             }
             state.queued = Some(now);
@@ -134,10 +111,6 @@ impl Notifications {
 }
 
 impl State {
-    fn is_next_up(&self, now: Instant) -> bool {
-        self.next_up.is_some_and(|it| now - it < RAPID_SPAN)
-    }
-
     fn has_waiters(&self, now: Instant) -> bool {
         self.queued.is_some_and(|it| now - it < LAST_SIGN)
     }
@@ -170,7 +143,7 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
         }
         let listeners = state.lock().listeners.clone();
         let polled = catch_panic(async {
-            let has_heard = read(&link, &state, &listeners, &mut known).await?;
+            let has_heard = read(&link, &listeners, &mut known).await?;
             // Whoever has just heard of its turn needs the connection.
             let now = link.config().clock.now();
             let interval = if has_heard { LAST_SIGN } else { CALM - EAGER };
@@ -208,21 +181,11 @@ async fn pause(state: &Mutex<State>, link: &Link, wake: &Notify) {
     let clock = &link.config().clock;
     let begun = clock.now();
     let has_waiters = || lock(state).has_waiters(clock.now());
-    let is_next_up = || lock(state).is_next_up(clock.now());
-    if !has_waiters() && !is_next_up() {
+    if !has_waiters() {
         let _ = clock.within(CALM - EAGER, wake.notified()).await;
     }
     loop {
-        let due = clock.now().after(EAGER);
-        while !is_next_up()
-            && clock
-                .within(due - clock.now(), wake.notified())
-                .await
-                .is_some()
-        {}
-        if is_next_up() {
-            return clock.sleep_until(clock.now().after(RAPID)).await;
-        }
+        clock.sleep_until(clock.now().after(EAGER)).await;
         if has_waiters() || !link.is_busy() || clock.now() - begun > CALM * 2 {
             return;
         }
@@ -232,14 +195,12 @@ async fn pause(state: &Mutex<State>, link: &Link, wake: &Notify) {
 /// Passes on what is new, `known` being the numbers of what is not. Returns whether there was any.
 async fn read(
     link: &Link,
-    state: &Mutex<State>,
     listeners: &BTreeMap<String, Listener>,
     known: &mut BTreeSet<i64>,
 ) -> Result<bool, Failure> {
     let clients: Vec<String> = listeners.keys().map(|it| literal(it)).collect();
     let select = format!(
-        "SELECT id, client, message FROM leasehold_news WHERE client IN ({}) \
-         AND (message <> '{NEXT_UP}' OR written > UTC_TIMESTAMP(6) - INTERVAL 1 SECOND) ORDER BY id",
+        "SELECT id, client, message FROM leasehold_news WHERE client IN ({}) ORDER BY id",
         clients.join(", ")
     );
     let mut present = BTreeSet::new();
@@ -251,7 +212,6 @@ async fn read(
         if let Some((listener, message)) = listener.zip(row.text(2))
             && !known.contains(&id)
         {
-            lock(state).next_up = (message == NEXT_UP).then(|| link.config().clock.now());
             // Only the releaser learns whether a replica has acknowledged its write.
             match reply.server.semi_sync {
                 Some(_) => listener.hear_doubted(message),

@@ -15,13 +15,13 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::register::GracePeriod;
+use leasehold_core::{Instant, register::GracePeriod};
 
 use super::{
-    epoch::{self, Epoch, Standing},
+    epoch::{self, Epoch, Memory, Standing},
     failure::Error,
     health,
-    link::Link,
+    link::{Link, Reply},
     notifications::Notifications,
     recent::RecentKeys,
     replication, schema,
@@ -33,8 +33,8 @@ use crate::{
         CallContext, ClientId, Cursor, Failure, Finding,
         common::{skew, sql},
         register::{
-            Change, Failover, Found, Listener, Properties, Register, SWEEP_STEP, ScannedKeys, Swap,
-            Swapped, SweepRange, Written,
+            Change, Edit, Edited, Failover, Found, Listener, Properties, Register, SWEEP_STEP,
+            ScannedKeys, Swap, Swapped, SweepRange, Written,
         },
     },
     error::ErrorKind,
@@ -43,9 +43,9 @@ use crate::{
 /// The rows of one database.
 #[derive(Debug)]
 pub struct Table {
-    link: Arc<Link>,
-    notifications: Notifications,
-    epoch: Epoch,
+    pub(super) link: Arc<Link>,
+    pub(super) notifications: Notifications,
+    pub(super) epoch: Epoch,
     recent: RecentKeys,
     /// The server has refused `PREPARE` or a user variable. Each refusal costs a connection.
     lacks_prepare: AtomicBool,
@@ -87,7 +87,7 @@ impl Table {
     }
 
     /// A version that no value had before.
-    fn new_version(&self) -> i64 {
+    pub(super) fn new_version(&self) -> i64 {
         (self.link.config().random.bits() >> 1).cast_signed()
     }
 
@@ -236,18 +236,27 @@ impl Table {
             Err(None) => return Ok((Written::Changed, None)),
             Err(Some(reply)) => reply,
         };
-        let winner = async {
-            let server = &*reply.server;
-            let row = reply.first().ok()?;
-            let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
-            let judged = (self.epoch).judge(cx, &self.link, (server, row), memory, false, identity);
-            // Anything else is left to the next read.
-            let (floor, Standing::Current) = judged.await.ok()? else {
-                return None;
-            };
-            found(row, 5, floor, server).ok()?
-        };
+        let winner = self.returned(cx, &reply, memory, identifies.then_some(sent));
         Ok((Written::Changed, winner.await))
+    }
+
+    /// The row in a `reply` that came with a write. It shows the table's identity if that was asked
+    /// for, at the instant `identified`.
+    pub(super) async fn returned(
+        &self,
+        cx: &CallContext,
+        reply: &Reply,
+        memory: Memory,
+        identified: Option<Instant>,
+    ) -> Option<Found<i64>> {
+        let (server, row) = (&*reply.server, reply.first().ok()?);
+        let identity = identified.map(|sent| self.epoch.identify(reply, 9, sent));
+        let judged = (self.epoch).judge(cx, &self.link, (server, row), memory, false, identity);
+        // Anything else is left to the next read.
+        let (floor, Standing::Current) = judged.await.ok()? else {
+            return None;
+        };
+        found(row, 5, floor, server).ok()?
     }
 
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
@@ -296,6 +305,8 @@ impl Register for Table {
             can_forget_holds: true,
             notifies: true,
             polls: true,
+            can_edit: true,
+            has_cheap_reads: true,
             ..Properties::new("mysql")
         }
     }
@@ -327,6 +338,16 @@ impl Register for Table {
 
     async fn swap(&self, cx: &CallContext, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
         self.replace(cx, &[swap.change], Some(&swap)).await
+    }
+
+    async fn edit(&self, cx: &CallContext, key: &str, edit: &Edit) -> Result<Edited<i64>, Failure> {
+        self.make_edit(cx, key, edit).await
+    }
+
+    /// Only the writer learns whether a replica has acknowledged its commit.
+    fn shows_unconfirmed_writes(&self) -> bool {
+        let reading = *self.epoch.reading.lock();
+        self.link.config().requires_semi_sync || reading.is_none_or(|it| it.is_semi_sync)
     }
 
     fn base(&self) -> u64 {
@@ -400,7 +421,7 @@ impl Register for Table {
 
 /// The query for the row of `key` and the epoch; with `identifies`, also for the table's identity.
 /// A row whose entry begins with the line `unless` is left out.
-fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
+pub(super) fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
     let created = if identifies { epoch::CREATED } else { "NULL" };
     let differs = |line: &str| {
         format!(

@@ -12,10 +12,11 @@ use leasehold_core::Instant;
 
 use super::{
     connection::Row,
+    edits,
     failure::Error,
     sequence::{GAP, NOW, Sequence, salt, salted},
 };
-use crate::backend::register::Claim;
+use crate::backend::register::{Claim, Edit};
 
 /// After so many transactions a connection is worth preparing: a short command has fewer.
 const PREPARE_AFTER: u32 = 16;
@@ -40,6 +41,8 @@ pub(super) enum Operation {
         seen: i64,
         text: Option<String>,
     },
+    /// Edits a row, after all inserts and before all reads.
+    Edit { key: String, edit: Edit },
     /// Reads a row after all writes, unless this transaction has written it.
     Reread { key: String },
     /// Any other statement.
@@ -221,7 +224,7 @@ impl Composer {
         let Context {
             schema, sequence, ..
         } = context;
-        let mut statements = Vec::new();
+        let (mut statements, mut edits) = (Vec::new(), Vec::new());
         let mut sets: [Vec<Values<'_>>; 6] = Default::default();
         for (tag, operation) in operations {
             let mut add = |kind: Kind, row| sets[kind as usize].push(row);
@@ -250,6 +253,7 @@ impl Composer {
                     Some(text) => add(Kind::Update, (key, tag, *seen, text)),
                     None => add(Kind::Delete, (key, tag, *seen, "")),
                 },
+                Operation::Edit { key, edit } => edits.push(((tag, key.as_str()), edit)),
                 Operation::Reread { key } => add(Kind::Reread, (key, tag, 0, "")),
                 Operation::Sql(sql) => statements.push(sql.clone()),
             }
@@ -265,7 +269,14 @@ impl Composer {
         if !context.is_tuned {
             statements.push("SET LOCAL enable_seqscan = off".into());
         }
-        for (kind, rows) in KINDS.into_iter().zip(sets).filter(|it| !it.1.is_empty()) {
+        for (kind, rows) in KINDS.into_iter().zip(sets) {
+            if let Kind::Select = kind {
+                let compose = |&(row, edit)| edits::compose(self, context, row, edit);
+                statements.extend(edits.iter().map(compose));
+            }
+            if rows.is_empty() {
+                continue;
+            }
             let is_single = rows.len() == 1;
             let mut arguments: Vec<_> = (0..kind.arity()).map(|at| argument(&rows, at)).collect();
             if let Kind::Claim = kind {

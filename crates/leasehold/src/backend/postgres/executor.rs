@@ -18,7 +18,11 @@ use super::{
     sequence::{self, Bounds, Sequence},
 };
 use crate::{
-    backend::{Failure, Sent, common::user::LoginUser, register::catch_panic},
+    backend::{
+        Failure, Sent,
+        common::user::LoginUser,
+        register::{Edit, catch_panic},
+    },
     error::ErrorKind,
 };
 
@@ -41,6 +45,30 @@ pub(super) struct Statement {
 impl Statement {
     pub(super) const fn is_durable(&self) -> bool {
         self.writes || self.claims()
+    }
+
+    /// Whether it must not be sent again if its reply is lost. An append needs no durable commit,
+    /// but a second copy could outlive the waiter's withdrawal.
+    pub(super) const fn has_effect(&self) -> bool {
+        let appends = matches!(
+            &self.operation,
+            Operation::Edit {
+                edit: Edit::Append { .. },
+                ..
+            }
+        );
+        self.is_durable() || appends
+    }
+
+    /// A commit with notifications queues behind all others that have some.
+    fn notifies(&self) -> bool {
+        match &self.operation {
+            Operation::Edit {
+                edit: Edit::Prefix { notifications, .. },
+                ..
+            } => !notifications.is_empty(),
+            operation => self.writes && matches!(operation, Operation::Sql(_)),
+        }
     }
 
     pub(super) const fn claims(&self) -> bool {
@@ -77,7 +105,7 @@ impl Work {
     pub(super) fn take_in_doubt(&mut self) -> Vec<Statement> {
         let sent = self.batches.front_mut().filter(|_| self.is_sent);
         sent.map_or_else(Vec::new, |it| {
-            it.extract_if(.., |it| it.is_durable()).collect()
+            it.extract_if(.., |it| it.has_effect()).collect()
         })
     }
 
@@ -286,11 +314,12 @@ impl Executor {
         };
         let reads = statements.iter().any(needs_read);
         let sql = self.compose(statements, is_durable, reads);
-        let sent = if is_durable { Sent::Maybe } else { Sent::No };
+        let has_effect = statements.iter().any(Statement::has_effect);
+        let sent = if has_effect { Sent::Maybe } else { Sent::No };
         *is_sent = true;
         let rows = connection.execute(&sql, sent).await?;
         let is_current = match self.answer(statements, rows, reads) {
-            Err(failure) if is_durable => return Err(failure.maybe_sent().into()),
+            Err(failure) if has_effect => return Err(failure.maybe_sent().into()),
             answered => answered?,
         };
         if is_current {
@@ -315,10 +344,8 @@ impl Executor {
 
     fn compose(&mut self, statements: &[Statement], is_durable: bool, reads: bool) -> String {
         let is_tuned = self.exclusive_uses > Some(TUNE_AFTER);
-        // A commit with notifications queues behind all others that have some.
-        let notifies = |it: &Statement| it.writes && matches!(it.operation, Operation::Sql(_));
         let longest = self.longest_lock_wait();
-        let mut sql = match statements.iter().any(notifies) {
+        let mut sql = match statements.iter().any(Statement::notifies) {
             true => self.settings("LOCAL", true, longest),
             false if is_tuned && is_durable => String::new(),
             false => self.settings("LOCAL", is_durable, longest.min(ROW_WAIT)),

@@ -1,5 +1,5 @@
 //! The row that a hand-off has written, sent ahead of its notification so that the new holder can
-//! renew without a read.
+//! renew or release without a read.
 //!
 //! ```text
 //! leasehold1 row <version> <key>
@@ -15,6 +15,9 @@ const PREFIX: &str = "leasehold1 row ";
 /// A notification of 8000 bytes would fail its transaction.
 const MAX_BYTES: usize = 7900;
 
+/// How many characters of the entry a hint has. A prefix swap needs only its first lines.
+const BEGINNING: usize = 7000;
+
 /// A hint is used at once or never, so the oldest make room.
 const CAPACITY: usize = 64;
 
@@ -22,11 +25,12 @@ const CAPACITY: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Hints(Mutex<VecDeque<(String, Found<i64>)>>);
 
-/// An expression on a written row that sends it to `channel`, unless it is too long.
+/// An expression on a written row that sends its beginning to the channel in another expression.
 pub(super) fn notification(channel: &str, version: &str) -> String {
+    let entry = format!("left(entry, {BEGINNING})");
     format!(
-        "CASE WHEN octet_length(name) + octet_length(entry) < {MAX_BYTES} THEN \
-         pg_notify('{channel}', '{PREFIX}' || {version} || ' ' || name || chr(10) || entry) END"
+        "CASE WHEN octet_length(name) + octet_length({entry}) < {MAX_BYTES} THEN \
+         pg_notify({channel}, '{PREFIX}' || {version} || ' ' || name || chr(10) || {entry}) END"
     )
 }
 
@@ -54,7 +58,7 @@ fn parse(message: &str) -> Option<(&str, Found<i64>)> {
     let (key, text) = rest.split_once('\n')?;
     let found = Found {
         version: version.parse().ok()?,
-        text: text.into(),
+        text: text[..=text.rfind('\n')?].into(),
         age: None,
         floor: 0,
     };

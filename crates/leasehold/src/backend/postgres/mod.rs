@@ -37,6 +37,7 @@ mod backlog;
 mod batch;
 mod config;
 mod connection;
+mod edits;
 mod executor;
 mod failure;
 mod health;

@@ -29,6 +29,7 @@ use super::{
     connection::{Connection, Row, last},
     failure::Error,
     schema::{self, HAS_PASSED, Prepared, Privileges},
+    writes::WAITS,
 };
 use crate::backend::{
     Failure,
@@ -73,7 +74,10 @@ pub(super) fn salted(schema: &str, version: impl Display) -> String {
 pub(super) fn status(schema: &str) -> String {
     const READ_ONLY: &str = "current_setting('transaction_read_only')::bool::int4";
     let last = format!("coalesce(pg_sequence_last_value('{schema}.numbers'), 0)");
-    format!("SELECT {NOW}, {} # {READ_ONLY}, {last}", salt(schema))
+    format!(
+        "SELECT {NOW}, {} # {READ_ONLY}, {last}, {WAITS}",
+        salt(schema)
+    )
 }
 
 /// What the session tells the table.
@@ -87,6 +91,8 @@ pub(super) struct Bounds {
     pub(super) lacks_timeline: AtomicBool,
     /// The connection goes through a pooler.
     pub(super) is_pooled: AtomicBool,
+    /// `synchronous_standby_names` was set at the last read.
+    pub(super) awaits_standbys: AtomicBool,
 }
 
 /// What a session knows of the server that it has caught up on.
@@ -120,6 +126,15 @@ impl Sequence {
         })
     }
 
+    /// The salt, or zero in a grace period, which an edit may have been drafted before.
+    pub(super) fn open_salt(&self, now: Instant) -> i64 {
+        let period = self.bounds.epoch.grace_period();
+        match period.is_some_and(|it| it.lasts(now)) {
+            true => 0,
+            false => self.salt,
+        }
+    }
+
     /// Takes in a row that begins with [`NOW`], and had arrived by `now`.
     pub(super) fn observe_clock(&mut self, row: &Row, now: Instant) -> Result<(), Failure> {
         self.clocks = Some((row.number(0)?, now));
@@ -142,6 +157,7 @@ impl Sequence {
         let is_current = salt == self.salt && (0..GAP).contains(&(value - self.floor()));
         if is_current {
             self.bounds.floor.store(value, Relaxed);
+            self.bounds.awaits_standbys.store(row.is(3), Relaxed);
             self.observe_clock(row, now)?;
         } else {
             // Even if the former server returns, nothing is granted before the next catch-up.

@@ -29,8 +29,8 @@ use crate::backend::{
     CallContext, ClientId, Cursor, Failure, Finding, Sent,
     common::{skew, sql},
     register::{
-        Change, Claim, Claimed, Failover, Found, Listener, Properties, Register, SWEEP_STEP,
-        ScannedKeys, Swap, Swapped, SweepRange, Written,
+        Change, Claim, Claimed, Edit, Edited, Failover, Found, Listener, Properties, Register,
+        SWEEP_STEP, ScannedKeys, Swap, Swapped, SweepRange, Written, with_token,
     },
 };
 
@@ -93,7 +93,7 @@ impl Table {
             was_denied: false,
             reply,
         };
-        let effect = if statement.is_durable() {
+        let effect = if statement.has_effect() {
             Sent::Maybe
         } else {
             Sent::No
@@ -187,17 +187,24 @@ impl Table {
             let winner = self.found(winner.as_slice()).ok().flatten();
             return Ok((Written::Changed, winner));
         }
-        let calls: Vec<_> = changes.iter().flat_map(writes::notifications).collect();
-        if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
-            let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
-            // They are hints: without them, waiters find out by polling.
-            let _ = self.execute(cx, false, None, notify).await;
-        }
+        let calls = changes
+            .iter()
+            .flat_map(|it| writes::notifications(it.notifications));
+        self.notify_late(cx, &rows, calls.collect()).await;
         let version = |change: &Change<'_, i64>| {
             let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
             rows.iter().find(is_it)?.number(1).ok()
         };
         Ok((Written::Done(changes.iter().map(version).collect()), None))
+    }
+
+    /// Makes the `calls` that notify, if the `rows` of a confirmed write say that it has not.
+    async fn notify_late(&self, cx: &CallContext, rows: &[Row], calls: Vec<String>) {
+        if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
+            let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
+            // They are hints: without them, waiters find out by polling.
+            let _ = self.execute(cx, false, None, notify).await;
+        }
     }
 }
 
@@ -207,6 +214,7 @@ impl Register for Table {
     fn properties(&self) -> Properties {
         Properties {
             can_claim: true,
+            can_edit: true,
             writes_several: true,
             can_forget_holds: true,
             notifies: true,
@@ -252,6 +260,41 @@ impl Register for Table {
         let key = swap.change.key;
         self.replace(cx, &[swap.change], swap.hinted, Some(key))
             .await
+    }
+
+    /// Appends and cuts commit like reads, without waiting for the disk. A crash that loses one
+    /// loses no grant, and a later grant's commit flushes it.
+    async fn edit(&self, cx: &CallContext, key: &str, edit: &Edit) -> Result<Edited<i64>, Failure> {
+        let read = Operation::Read {
+            key: key.into(),
+            create: matches!(edit, Edit::Append { .. }),
+        };
+        let operation = |_| Operation::Edit {
+            key: key.into(),
+            edit: edit.clone(),
+        };
+        let writes = matches!(edit, Edit::Prefix { .. });
+        let mut rows = match self.execute(cx, writes, Some(read), operation).await {
+            Err(error) if error.remedy == Remedy::Retry => Vec::new(),
+            rows => rows?,
+        };
+        let row = rows.pop_if(|row| row.number(0).is_ok_and(i64::is_negative));
+        let mut token = 0;
+        if let (Edit::Prefix { notifications, .. }, [made]) = (edit, &rows[..]) {
+            token = made.number(1).map_err(Failure::maybe_sent)?;
+            let calls = writes::notifications(notifications).map(|it| with_token(&it, token));
+            self.notify_late(cx, &rows, calls.collect()).await;
+        }
+        Ok(Edited {
+            is_made: !rows.is_empty(),
+            token,
+            found: self.found(row.as_slice()).ok().flatten(),
+        })
+    }
+
+    /// A commit becomes visible if its wait for a synchronous standby is cancelled.
+    fn shows_unconfirmed_writes(&self) -> bool {
+        self.bounds.awaits_standbys.load(Ordering::Relaxed)
     }
 
     fn take_hint(&self, key: &str) -> Option<Found<i64>> {

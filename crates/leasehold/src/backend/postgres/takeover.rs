@@ -138,7 +138,7 @@ pub(super) async fn drain(mut connection: Box<Connection>, mut statements: Vec<S
         // A token or a read counts only once the session has checked it against its sequence.
         let answer = if it.writes {
             Ok(rows)
-        } else if batch::grant(&rows).is_some() {
+        } else if batch::grant(&rows).is_some() || !it.claims() && !rows.is_empty() {
             Err(failure::closed(Sent::Maybe).into())
         } else {
             Err(Error::calling_for(Remedy::Retry, failure::closed(Sent::No)))

@@ -3,6 +3,16 @@
 use super::{batch::literal, hints, sequence::salted, session::channel};
 use crate::backend::{ClientId, common::wire::is_grant, register::Change};
 
+/// Whether commits wait for a synchronous standby.
+pub(super) const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";
+
+/// Where the written row is sent. Several new holders would defeat each other's renewals.
+pub(super) fn hinted_channel(notifications: &[(ClientId, String)]) -> Option<String> {
+    let mut grants = notifications.iter().filter(|it| is_grant(&it.1));
+    let only = grants.next().filter(|_| grants.next().is_none());
+    only.map(|it| channel(&it.0))
+}
+
 /// Replaces or removes one row, which must also have the text `hinted`. A locked row has almost
 /// certainly changed, so this waits for nobody.
 pub(super) fn replace(
@@ -12,10 +22,8 @@ pub(super) fn replace(
     hinted: Option<&str>,
 ) -> String {
     let (seen, version) = (salted(schema, seen), salted(schema, "version"));
-    // Several new holders would defeat each other's renewals.
-    let mut grants = change.notifications.iter().filter(|it| is_grant(&it.1));
-    let only = grants.next().filter(|_| grants.next().is_none());
-    let hint = only.map(|it| hints::notification(&channel(&it.0), &version));
+    let hint = hinted_channel(change.notifications);
+    let hint = hint.map(|it| hints::notification(&literal(&it), &version));
     let notify = notify_columns(change, hint);
     let has_text = hinted.map(|it| format!(" AND entry = {}", literal(it)));
     let same = format!(
@@ -64,14 +72,12 @@ pub(super) fn replace_all(schema: &str, tag: i64, changes: &[(&Change<'_, i64>, 
     )
 }
 
-/// The calls that notify other processes of `change`.
-pub(super) fn notifications<'a>(
-    change: &Change<'a, i64>,
-) -> impl Iterator<Item = String> + use<'a> {
+/// The calls that send these notifications.
+pub(super) fn notifications(list: &[(ClientId, String)]) -> impl Iterator<Item = String> {
     let notify = |(client, message): &(ClientId, String)| {
         format!("pg_notify('{}', {})", channel(client), literal(message))
     };
-    change.notifications.iter().map(notify)
+    list.iter().map(notify)
 }
 
 /// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
@@ -79,11 +85,10 @@ pub(super) fn notifications<'a>(
 /// A commit notifies even if its wait for a synchronous standby is cancelled, and a waiter would
 /// take that for a grant. So on such a server the last column asks for a separate transaction.
 fn notify_columns(change: &Change<'_, i64>, hint: Option<String>) -> String {
-    const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";
     let column = |call| format!(", CASE WHEN NOT {WAITS} THEN {call} END");
     let columns: String = hint
         .into_iter()
-        .chain(notifications(change))
+        .chain(notifications(change.notifications))
         .map(column)
         .collect();
     match columns.is_empty() {

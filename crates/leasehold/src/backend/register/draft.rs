@@ -10,7 +10,6 @@ use leasehold_core::{
 };
 
 use super::{
-    hand_off::NEXT_UP,
     interface::{Change, Found, Register},
     rollback::stale_token,
     store::Shared,
@@ -175,8 +174,10 @@ impl<R: Register> Shared<R> {
             latency: self.latency.get(),
             last_latency: self.latency.last(),
             write_latency: self.write_latency.get().max(self.latency.get()),
-            waiters_poll: self.silence.is_there(),
+            waiters_poll: self.waiters_poll(),
             can_claim: self.properties.can_claim,
+            can_edit: self.properties.can_edit,
+            reads_grants: self.waiters_poll() && !self.register.shows_unconfirmed_writes(),
             max_value_bytes: self.properties.max_value_bytes,
         }
     }
@@ -187,7 +188,7 @@ impl<R: Register> Shared<R> {
             now: self.now(),
             moment: self.moment(),
             write: self.random.bits(),
-            is_polled: self.silence.is_there(),
+            is_polled: self.waiters_poll(),
             grace: None,
         }
     }
@@ -214,10 +215,12 @@ impl<R: Register> Shared<R> {
                 Notification { key, notice }.to_text(),
             )
         };
-        let mut notifications = Vec::from_iter(draft.notices.iter().filter(is_remote).map(message));
-        let next_up = self.next_up(draft).into_iter();
-        notifications.extend(next_up.map(|it| (it, NEXT_UP.into())));
-        notifications
+        draft
+            .notices
+            .iter()
+            .filter(is_remote)
+            .map(message)
+            .collect()
     }
 
     /// Notes waiters that were made holders a while ago and have not heard of it. Polling starts,

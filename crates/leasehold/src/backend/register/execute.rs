@@ -5,12 +5,13 @@ use std::{slice::from_ref, time::Duration};
 use leasehold_core::{
     FencingToken, Instant,
     entry::{Entry, Member, NoticeKind},
-    register::{Age, Answer},
+    register::{Age, Answer, Known},
     round::{Round, Source, Step},
 };
 
 use super::{
     draft::Encoded,
+    editing,
     interface::{Claim, Claimed, Register, Swap, Swapped, Written},
     store::Shared,
     unwind::catch_panic,
@@ -54,7 +55,8 @@ impl<R: Register> Shared<R> {
     ) -> Result<Outcome, Failure> {
         let conditions = self.conditions();
         let opens = round.opens();
-        let wants_hint = resumed.is_none() && self.names.at(name, |it| round.wants_hint(it));
+        let wants_hint =
+            resumed.is_none() && self.names.at(name, |it| round.wants_hint(it, &conditions));
         let (hint, hint_text) = wants_hint.then(|| self.hint(name)).flatten().unzip();
         let begin = || self.names.at(name, |it| round.begin(it, &conditions, hint));
         let mut step = resumed.unwrap_or_else(begin);
@@ -95,12 +97,16 @@ impl<R: Register> Shared<R> {
                         self.announce(&encoded);
                         return Ok(Outcome::Answered(encoded.next.answers));
                     }
-                    // A value that cannot be parsed fails the next read.
-                    let winner = winner.and_then(|it| self.parse(Some(it)).ok());
-                    let seen = encoded.next.seen;
-                    let conditions = self.conditions();
-                    let random = || self.random.bits();
-                    (self.names).at(name, |it| round.lost(it, seen, winner, &conditions, random))
+                    self.lost(name, round, encoded.next.seen, self.returned(winner))
+                }
+                Step::Append(append, seen) => {
+                    Box::pin(self.edit(cx, name, round, (editing::append(&append), seen))).await?
+                }
+                Step::Cut(owners, seen) => {
+                    Box::pin(self.edit(cx, name, round, (editing::cut(&owners), seen))).await?
+                }
+                Step::Swap(draft, prefix) => {
+                    Box::pin(self.swap_prefix(cx, name, round, (draft, prefix))).await?
                 }
                 Step::Pause(until) => return Ok(Outcome::Paused(until)),
                 Step::Done(answers) => return Ok(Outcome::Answered(answers)),
@@ -110,6 +116,18 @@ impl<R: Register> Shared<R> {
                 }
             };
         }
+    }
+
+    /// The write or edit that was drafted from the version `seen` has lost, perhaps to `winner`.
+    pub(super) fn lost(
+        &self,
+        name: &Name,
+        round: &mut Round<R::Version>,
+        seen: Option<R::Version>,
+        winner: Option<Known<R::Version>>,
+    ) -> Step<R::Version> {
+        let (conditions, random) = (self.conditions(), || self.random.bits());
+        (self.names).at(name, |it| round.lost(it, seen, winner, &conditions, random))
     }
 
     async fn claim(
@@ -124,7 +142,7 @@ impl<R: Register> Shared<R> {
         let text = wire::to_text(&round.claim(stand_in, clocks.clone()).value);
         let claim = Claim {
             key: &self.key(name),
-            text: &text.replace(&format!(" {stand_in} "), &format!(" {} ", Claim::TOKEN)),
+            text: &editing::with_stand_in(&text, 2),
             deadline,
         };
         let sent = self.clock.now();
@@ -213,7 +231,10 @@ pub(super) fn contended(spent: Duration) -> Failure {
 }
 
 /// When dropped, notes that the outcome of writing these drafts is unknown.
-struct Unanswered<'a, R: Register>(&'a Shared<R>, &'a [Encoded<R::Version>]);
+pub(super) struct Unanswered<'a, R: Register>(
+    pub(super) &'a Shared<R>,
+    pub(super) &'a [Encoded<R::Version>],
+);
 
 impl<R: Register> Drop for Unanswered<'_, R> {
     fn drop(&mut self) {

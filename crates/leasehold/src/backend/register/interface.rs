@@ -4,7 +4,12 @@ use std::{fmt, future::Future, time::Duration};
 
 use leasehold_core::{Instant, register::GracePeriod};
 
-use super::{listener::Listener, loss::Failover, properties::Properties};
+use super::{
+    edit::{Edit, Edited},
+    listener::Listener,
+    loss::Failover,
+    properties::Properties,
+};
 use crate::backend::{CallContext, ClientId, Cursor, Failure, Finding};
 
 /// A store that replaces a value on condition that it is still the one that was read.
@@ -83,6 +88,26 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         swap: Swap<'_, Self::Version>,
     ) -> impl Future<Output = Result<Swapped<Self::Version>, Failure>> + Send {
         async move { Ok((self.write(cx, &[swap.change]).await?, None)) }
+    }
+
+    /// Makes `edit` if its conditions hold, in one atomic step that is sent once. Requires
+    /// `Properties::can_edit`.
+    #[doc(hidden)]
+    fn edit(
+        &self,
+        cx: &CallContext,
+        key: &str,
+        edit: &Edit,
+    ) -> impl Future<Output = Result<Edited<Self::Version>, Failure>> + Send {
+        let _ = (cx, key, edit);
+        async { Err(Failure::unsupported("this store makes no edits")) }
+    }
+
+    /// Whether a read can show a write that a failover may still lose, although the store would not
+    /// confirm that write.
+    #[doc(hidden)]
+    fn shows_unconfirmed_writes(&self) -> bool {
+        true
     }
 
     /// Takes the value of `key` that came with the notification of a hand-off. Anybody may have

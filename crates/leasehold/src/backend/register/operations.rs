@@ -92,10 +92,9 @@ impl<R: Register> Backend for RegisterStore<R> {
                 busy.change_in = busy.change_in.max(pace.look_every);
             }
             if let Attempt::Queued(queued) = &mut attempt
-                && shared.silence.is_there()
+                && let Some(interval) = shared.poll_interval(&request.name, queued.place)
             {
                 shared.silence.note_poll();
-                let interval = shared.poll_interval(&request.name, queued.place);
                 queued.change_in = queued.change_in.min(interval);
                 queued.must_poll = true;
             }

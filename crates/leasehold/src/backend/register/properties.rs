@@ -14,6 +14,9 @@ pub struct Properties {
     pub name: &'static str,
     /// A [claim](super::Register::claim) can grant, which saves a round trip for a free name.
     pub can_claim: bool,
+    /// It makes the edits that keep a contended name at one round trip for each hand-off.
+    #[doc(hidden)]
+    pub can_edit: bool,
     /// A [write](super::Register::write) takes more than one change.
     pub writes_several: bool,
     /// The value of a free name stays for at least ten minutes. Clients then detect that another
@@ -25,7 +28,7 @@ pub struct Properties {
     /// The notifications of a write reach those who [listen](super::Register::listen). Otherwise
     /// waiters poll, as often as the [`pace`](Self::pace) says.
     pub notifies: bool,
-    /// Listeners poll for their notifications, and so want to know when their turn is near.
+    /// Listeners poll for their notifications, so waiters also read the value while holds are brief.
     pub polls: bool,
     /// A waiter without notifications may read more often than its pace says, while holds are brief.
     pub has_cheap_reads: bool,
@@ -47,6 +50,7 @@ impl Properties {
         Self {
             name,
             can_claim: false,
+            can_edit: false,
             writes_several: false,
             keeps_free_values: false,
             can_forget_holds: false,

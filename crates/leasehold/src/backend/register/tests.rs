@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod contention;
+mod edits;
 mod failover;
 mod load;
 mod overflow;

@@ -33,10 +33,19 @@ pub(crate) fn to_text(value: &Value) -> String {
         boot_micros,
         wall_micros,
     } = &value.moment;
-    let mut text = format!(
+    let text = format!(
         "{MAGIC} {:x} {} {machine} {boot_micros} {wall_micros}\n",
         value.write, value.last_token
     );
+    with_lines(text, value)
+}
+
+/// The text of `value` without its first line.
+pub(super) fn lines(value: &Value) -> String {
+    with_lines(String::new(), value)
+}
+
+fn with_lines(mut text: String, value: &Value) -> String {
     let stamp = |owner: &Owner| {
         let stamp = value.stamps.get(owner).copied().unwrap_or_default();
         format!(

@@ -12,7 +12,7 @@ async fn a_notification_from_a_role_that_may_not_write_grants_no_lock() {
     let url = db.url.replace("postgres@", "auditor@");
     let mut auditor = PgConnection::connect(&url).await.unwrap();
     until("a waiter believes the holder", async || {
-        starts_early(&holder, &waiter).await
+        starts_early(&holder, &waiter, Duration::ZERO).await
     })
     .await;
     for (name, ttl) in [("short", 9), ("long", 30)] {

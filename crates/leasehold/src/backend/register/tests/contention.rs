@@ -121,24 +121,6 @@ async fn a_forged_hint_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_front_of_a_moving_queue_is_told_to_poll_faster() {
-    let sql = Sql::default();
-    let first = sql.client(1).lock("x").acquire().await.unwrap();
-    let mut waiters = Vec::new();
-    for seed in 2..9 {
-        waiters.push(enqueue(&sql.client(seed)).await);
-    }
-    let status = sql.client(9).inspect("x").await.unwrap();
-    first.release().await.unwrap();
-    assert_eq!(*sql.0.next_up.lock().unwrap(), [], "after a long hold");
-    waiters.remove(0).await.unwrap().release().await.unwrap();
-    let client = |it: &crate::backend::Waiting| Owner::parse(&it.value).unwrap().client();
-    let mut front = Vec::from_iter(status.waiters[2..5].iter().map(client));
-    front.sort();
-    assert_eq!(*sql.0.next_up.lock().unwrap(), front);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_semaphore_with_free_permits_needs_few_retries() {
     const CYCLES: u32 = 20;
     let (sql, mut tasks) = (Sql::default(), JoinSet::new());

@@ -36,15 +36,17 @@ struct Call {
 
 impl Scene {
     fn new(clients: u64) -> Self {
-        Self::with_poll(clients, None)
+        Self::on(clients, None, false)
     }
 
-    fn with_poll(clients: u64, poll: Option<Duration>) -> Self {
+    /// With edits the queue moves twice as fast, so waits are half as long.
+    fn on(clients: u64, poll: Option<Duration>, edits: bool) -> Self {
         let sql = Sql::new(Profile {
             round_trip: 20 * MILLI,
             jitter: 2,
             commit: 8 * MILLI,
             poll,
+            edits,
             ..Profile::default()
         });
         Self {
@@ -52,7 +54,7 @@ impl Scene {
             sql,
             mode: Mode::Exclusive,
             hold: 20 * MILLI,
-            wait: 4 * SECOND,
+            wait: if edits { 2 } else { 4 } * SECOND,
         }
     }
 
@@ -124,25 +126,27 @@ impl Scene {
 }
 
 /// The grants a second of a mutex in a closed loop.
-async fn capacity(poll: Option<Duration>) -> f64 {
-    let (mut scene, began) = (Scene::with_poll(16, poll), Instant::now());
+async fn capacity(poll: Option<Duration>, edits: bool) -> f64 {
+    let (mut scene, began) = (Scene::on(16, poll, edits), Instant::now());
     scene.wait = 99 * SECOND;
     let calls = scene.closed_loop(10 * SECOND).await;
     calls.len() as f64 / began.elapsed().as_secs_f64()
 }
 
 async fn assert_keeps_granting(clients: u64, poll: Option<Duration>, load: f64) {
-    let capacity = capacity(poll).await;
-    let rates = Scene::with_poll(clients, poll)
-        .open_loop(load * capacity)
-        .await;
-    let share = rates.iter().sum::<f64>() / capacity;
-    // Each of many clients has few calls, and so takes longer to learn the queue's speed.
-    let floor = if clients > 16 { 0.5 } else { 0.7 };
-    assert!(
-        share > floor,
-        "{clients} clients at {load} times the capacity got {share:.2} of it"
-    );
+    for edits in [false, true] {
+        let capacity = capacity(poll, edits).await;
+        let rates = Scene::on(clients, poll, edits)
+            .open_loop(load * capacity)
+            .await;
+        let share = rates.iter().sum::<f64>() / capacity;
+        // Each of many clients has few calls, and so takes longer to learn the queue's speed.
+        let floor = if clients > 16 { 0.5 } else { 0.7 };
+        assert!(
+            share > floor,
+            "{clients} clients at {load} times the capacity got {share:.2} of it; edits: {edits}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use leasehold_core::register::GracePeriod;
 use tokio::time::sleep;
 
-use super::{super::hand_off::NEXT_UP, *};
+use super::*;
 use crate::{
     Client,
     backend::{
@@ -28,6 +28,8 @@ pub(super) struct Profile {
     /// Without notifications, waiters poll at this interval.
     pub(super) poll: Option<Duration>,
     pub(super) random: Random,
+    /// It makes edits, and its notifications take half a round trip.
+    pub(super) edits: bool,
 }
 
 impl Default for Profile {
@@ -38,6 +40,7 @@ impl Default for Profile {
             commit: Duration::ZERO,
             poll: None,
             random: Random::seeded(0),
+            edits: false,
         }
     }
 }
@@ -57,39 +60,70 @@ pub(super) struct Server {
     pub(super) copies: AtomicU32,
     /// Requests get no reply.
     pub(super) is_silent: AtomicBool,
-    listeners: Mutex<BTreeMap<ClientId, Listener>>,
+    /// The next append gets no reply, and arrives so much later.
+    pub(super) append_delay: Mutex<Option<Duration>>,
+    listeners: Mutex<BTreeMap<ClientId, (Listener, Hint)>>,
+    /// A hint for whoever asks next.
     pub(super) hint: Mutex<Option<Found<u64>>>,
-    pub(super) next_up: Mutex<Vec<ClientId>>,
-    /// The clock of all processes, on a server that can fail over.
+    /// The clock of all processes, on a server that makes edits.
     clock: Option<Clock>,
     /// The base and the grace period of the last failover.
     epoch: Mutex<(u64, Option<GracePeriod>)>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sql(pub(super) Arc<Server>);
+pub(super) struct Sql(pub(super) Arc<Server>, Process);
+
+/// What one store has to itself.
+#[derive(Clone, Debug, Default)]
+struct Process {
+    /// Its clock, if it makes edits.
+    editor: Option<Clock>,
+    hint: Hint,
+}
+
+type Hint = Arc<Mutex<Option<Found<u64>>>>;
 
 impl Sql {
     pub(super) fn new(profile: Profile) -> Self {
-        Self(Arc::new(Server {
+        let server = Server {
+            // The first token of a name comes from its client's clock.
+            clock: profile.edits.then(Clock::virtual_time),
             profile,
             ..Server::default()
-        }))
+        };
+        Self(Arc::new(server), Process::default())
     }
 
     pub(super) fn with_standby() -> Self {
-        Self(Arc::new(Server {
-            clock: Some(Clock::virtual_time()),
-            ..Server::default()
-        }))
+        let mut server = Server::default();
+        (server.clock, server.profile.edits) = (Some(Clock::virtual_time()), true);
+        Self(Arc::new(server), Process::default())
     }
 
     pub(super) fn store(&self, seed: u64) -> RegisterStore<Self> {
+        self.store_that(self.0.profile.edits, seed)
+    }
+
+    /// A client that only compares and swaps, as one of the previous release does.
+    pub(super) fn former_client(&self, seed: u64) -> Client {
+        let builder = Client::builder().random(Random::seeded(seed));
+        builder.build(self.store_that(false, seed)).unwrap()
+    }
+
+    fn store_that(&self, edits: bool, seed: u64) -> RegisterStore<Self> {
         let clock = self.0.clock.clone().unwrap_or_else(Clock::virtual_time);
+        let process = Process {
+            editor: edits.then(|| clock.clone()),
+            hint: Hint::default(),
+        };
         let activity = Activity::new(clock.clone(), None, Acknowledged::default(), None);
         let settings = Settings::new().with_clock(clock).with_activity(activity);
         let settings = settings.with_random(Random::seeded(seed));
-        RegisterStore::new(self.clone(), settings.with_machine(&seed.to_string()))
+        RegisterStore::new(
+            Self(Arc::clone(&self.0), process),
+            settings.with_machine(&seed.to_string()),
+        )
     }
 
     pub(super) fn client(&self, seed: u64) -> Client {
@@ -106,11 +140,13 @@ impl Sql {
         cells.values = values;
         let period = GracePeriod::new(GracePeriod::LENGTH, Duration::ZERO, clock.now());
         *self.0.epoch.lock().unwrap() = (clock.wall_micros(), Some(period));
-        (self.0.listeners.lock().unwrap().values()).for_each(Listener::reconnected);
+        (self.0.listeners.lock().unwrap().values()).for_each(|it| it.0.reconnected());
     }
 
     pub(super) fn notify(&self, owner: &Owner, message: &str) {
-        self.0.listeners.lock().unwrap()[&owner.client()].hear(message);
+        self.0.listeners.lock().unwrap()[&owner.client()]
+            .0
+            .hear(message);
     }
 
     pub(super) fn take_requests(&self) -> u32 {
@@ -176,20 +212,65 @@ impl Sql {
                 server.cells.read(CallContext::NORMAL, change.key).await?,
             ));
         }
-        for (client, message) in change
-            .notifications
+        self.deliver(change.key, change.notifications, 0);
+        Ok((written, None))
+    }
+
+    fn deliver(&self, key: &str, notifications: &[(ClientId, String)], token: u64) {
+        let server = &self.0;
+        for (client, message) in notifications
             .iter()
-            .filter(|_| self.0.profile.poll.is_none())
+            .filter(|_| server.profile.poll.is_none())
         {
-            if message == NEXT_UP {
-                server.next_up.lock().unwrap().push(client.clone());
+            let (listener, hint) = server.listeners.lock().unwrap()[client].clone();
+            let (row, message) = (self.row(key), with_token(message, token));
+            if !server.profile.edits {
+                *server.hint.lock().unwrap() = row;
+                listener.hear(&message);
                 continue;
             }
-            let hint = server.cells.read(CallContext::NORMAL, change.key).await?;
-            *server.hint.lock().unwrap() = hint;
-            server.listeners.lock().unwrap()[client].hear(message);
+            let transit = sleep(server.profile.round_trip / 2);
+            tokio::spawn(async move {
+                transit.await;
+                *hint.lock().unwrap() = row;
+                listener.hear(&message);
+            });
         }
-        Ok((written, None))
+    }
+
+    fn row(&self, key: &str) -> Option<Found<u64>> {
+        let cells = self.0.cells.0.lock().unwrap();
+        let (version, text) = cells.values.get(key).cloned()?;
+        let (age, floor) = (None, cells.floor);
+        Some(Found {
+            version,
+            text,
+            age,
+            floor,
+        })
+    }
+
+    /// Returns the token if the edit is made. As on PostgreSQL, only a prefix swap waits for the disk.
+    async fn make(&self, key: &str, edit: &Edit) -> Option<u64> {
+        let (server, now) = (&self.0, self.1.editor.as_ref()?.now());
+        let _row = server.row_lock.try_lock().ok()?;
+        (!self.grace_period().is_some_and(|it| it.lasts(now))).then_some(())?;
+        let row = self.row(key)?;
+        let (token, notifications) = match edit {
+            Edit::Prefix {
+                last_token,
+                notifications,
+                ..
+            } => ((row.floor + 1).max(*last_token), &notifications[..]),
+            _ => (0, &[][..]),
+        };
+        let text = edit.apply(&row.text, Duration::ZERO, now, token)?;
+        if token > 0 && !server.profile.commit.is_zero() {
+            sleep(server.profile.commit).await;
+        }
+        (server.cells.0.lock().unwrap()).make((key.into(), Some(row.version), Some(text)));
+        self.deliver(key, notifications, token);
+        Some(token)
     }
 }
 
@@ -207,7 +288,7 @@ impl Register for Sql {
                 }
             },
             notifies: self.0.profile.poll.is_none(),
-            polls: true,
+            can_edit: self.1.editor.is_some(),
             has_cheap_reads: self
                 .0
                 .profile
@@ -244,8 +325,35 @@ impl Register for Sql {
         self.send(self.apply(swap)).await
     }
 
+    async fn edit(&self, _: &CallContext, key: &str, edit: &Edit) -> Result<Edited<u64>, Failure> {
+        let is_append = matches!(edit, Edit::Append { .. });
+        let delay = self.0.append_delay.lock().unwrap().take_if(|_| is_append);
+        if let Some(delay) = delay {
+            let (sql, key, edit) = (self.clone(), key.to_owned(), edit.clone());
+            tokio::spawn(async move {
+                sleep(delay).await;
+                sql.make(&key, &edit).await;
+            });
+            return Err(Failure::no_answer("kept back"));
+        }
+        let edited = async {
+            let token = self.make(key, edit).await;
+            Edited {
+                is_made: token.is_some(),
+                token: token.unwrap_or(0),
+                found: self.row(key),
+            }
+        };
+        Ok(self.send(edited).await)
+    }
+
+    fn shows_unconfirmed_writes(&self) -> bool {
+        self.1.editor.is_none()
+    }
+
     fn take_hint(&self, _: &str) -> Option<Found<u64>> {
-        self.0.hint.lock().unwrap().take()
+        let own = self.1.hint.lock().unwrap().take();
+        self.0.hint.lock().unwrap().take().or(own)
     }
 
     async fn scan(
@@ -267,6 +375,6 @@ impl Register for Sql {
 
     fn listen(&self, client: &ClientId, listener: Listener) {
         let mut listeners = self.0.listeners.lock().unwrap();
-        listeners.insert(client.clone(), listener);
+        listeners.insert(client.clone(), (listener, Arc::clone(&self.1.hint)));
     }
 }
