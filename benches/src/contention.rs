@@ -3,11 +3,6 @@
 use std::{
     io,
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    thread,
     time::{Duration, Instant},
 };
 
@@ -15,21 +10,18 @@ use anyhow::{Result, bail};
 use leasehold::{Client, ErrorKind, Guard};
 use leasehold_testkit::servers::{PgBouncer, PostgresServer, RedisServer};
 use rslock::LockManager;
-use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::{
     cycles::{self, Subject},
     etcd,
     figures::{Spread, rounded},
-    hand_off::HOLD,
     mysql,
     network::Route,
     postgres, redis,
     report::Report,
+    scene::{ROUND_TRIP, Scene, Waits},
     zookeeper,
 };
-
-pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(5);
 
 const LONGEST_WAIT: Duration = Duration::from_secs(600);
 
@@ -44,15 +36,30 @@ const HEADER: &str = "| Store | Workload | Grants/s | Requests per grant | Longe
 const OVERVIEW: &str = "| Store | Mutex, 8 clients | Mutex, 64 clients | Mutex, 8 tasks of one client \
     | Semaphore, 64 clients |\n|---|--:|--:|--:|--:|";
 
-/// A title, and how many clients and tasks take one lock.
-const WORKLOADS: [(&str, usize, usize); 3] = [
-    ("8 clients", 8, 8),
-    ("64 clients", 64, 64),
-    ("8 tasks of one client", 1, 8),
+/// The columns of [`OVERVIEW`], for every store.
+const SCENES: [Scene; 3] = [
+    Scene::of("8 clients", 8),
+    Scene::of("64 clients", 64),
+    Scene {
+        clients: 1,
+        ..Scene::of("8 tasks of one client", 8)
+    },
 ];
 
-/// How long each acquisition of one round took, and the whole round.
-pub(crate) type Waits = (Vec<Duration>, Duration);
+/// For Redis and the SQL databases.
+const OTHER_SCENES: [Scene; 4] = [
+    Scene::of("2 clients", 2),
+    Scene::of("3 clients", 3),
+    Scene {
+        pause: Some(Duration::from_millis(50)),
+        ..Scene::of("8 clients, random holds and pauses", 8)
+    },
+    Scene {
+        round_trip: Duration::from_micros(200),
+        hold: Duration::from_micros(500),
+        ..Scene::of("8 clients, nearby", 8)
+    },
+];
 
 /// What one subject did in one round.
 #[derive(Clone, Copy)]
@@ -79,33 +86,30 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
             let routes = &routes([server.address()])?;
             let url = format!("redis://{}", routes[0].address);
             let peer = LockManager::new(vec![url.clone()]);
-            let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
             let mut bench = Bench::new("Redis", url, routes, report);
-            bench.against("rslock", peer).await
+            bench.in_all_scenes("rslock", &[peer]).await
         }
         "postgres" => {
             let server = PostgresServer::start_with(&["fsync=on", "max_connections=300"]);
             let routes = &routes([server.address()])?;
             let url = server.url_at(routes[0].address);
             let peer = postgres::Advisory::connect(&url, 64).await?;
-            let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
             let mut bench = Bench::new("PostgreSQL", url, routes, report);
-            bench.against("`pg_advisory_lock`", peer).await
+            bench.in_all_scenes("`pg_advisory_lock`", &[peer]).await
         }
         "mysql" => {
             let server = mysql::server();
             let routes = &routes([server.address()])?;
             let url = server.url_at(routes[0].address);
             let peers = mysql::GetLock::connect(&url, 64).await?;
-            let peer = async |_, tasks| run(&peers[..tasks]).await;
             let mut bench = Bench::new("MariaDB", url, routes, report);
-            bench.against("`GET_LOCK`", peer).await
+            bench.in_all_scenes("`GET_LOCK`", &peers).await
         }
         "etcd" => {
             let (go, server) = (etcd::Go::build()?, etcd::server());
             let routes = &routes([server.address(0)])?;
             let peer =
-                async |clients, tasks| go.queue(routes[0].address, clients, tasks, grants(tasks));
+                async |it: Scene| go.queue(routes[0].address, it.clients, it.tasks, it.grants());
             let mut bench = Bench::new(
                 "etcd",
                 format!("etcd://{}", routes[0].address),
@@ -127,14 +131,14 @@ async fn redlock(report: &mut Report) -> Result<()> {
     let url = format!("redlock://{}", hosts(routes));
     Client::builder().first_start(&url).await?;
     let nodes = routes.iter().map(|it| format!("redis://{}", it.address));
-    let peer = LockManager::new(nodes.collect());
-    let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
+    let peers = [LockManager::new(nodes.collect())];
+    let peer = async |it: Scene| it.run(&peers).await;
     let mut bench = Bench::new("Redlock, 3 nodes", url, routes, report);
     bench.against("rslock", &peer).await?;
     // Its queue is advisory, and has the least effect in these cases.
     let pair = warm_clients(&bench.url, 2).await?;
     bench
-        .compare("2 clients", &pair, "rslock", async || peer(2, 2).await)
+        .compare(Scene::of("2 clients", 2), &pair, "rslock", &peer)
         .await?;
     let impatient = Vec::from_iter(
         warm_clients(&bench.url, 64)
@@ -142,17 +146,13 @@ async fn redlock(report: &mut Report) -> Result<()> {
             .into_iter()
             .map(Impatient),
     );
-    let title = "64 clients, expiring waits";
-    bench
-        .compare(title, &impatient, "rslock", async || peer(64, 64).await)
-        .await?;
+    let scene = Scene::of("64 clients, expiring waits", 64);
+    bench.compare(scene, &impatient, "rslock", &peer).await?;
     drop((pair, impatient));
     let clients = warm_clients(&bench.url, 8).await?;
     servers[2].kill();
-    let title = "8 clients, a node down";
-    bench
-        .compare(title, &clients, "rslock", async || peer(8, 8).await)
-        .await?;
+    let scene = Scene::of("8 clients, a node down", 8);
+    bench.compare(scene, &clients, "rslock", &peer).await?;
     Ok(())
 }
 
@@ -168,16 +168,17 @@ async fn pgbouncer(report: &mut Report) -> Result<()> {
     let routes = &routes([pooler.address()])?;
     let url = server.url_at(routes[0].address);
     let peer = postgres::TransactionAdvisory::connect(&url, 64).await?;
-    let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
     let mut bench = Bench::new("PgBouncer", url, routes, report);
-    bench.against("`pg_advisory_xact_lock`", peer).await
+    bench
+        .in_all_scenes("`pg_advisory_xact_lock`", &[peer])
+        .await
 }
 
 async fn ensemble(report: &mut Report) -> Result<()> {
     let (kazoo, servers) = (zookeeper::Kazoo::install()?, zookeeper::servers(3));
     let routes = &routes(servers.addresses())?;
     let hosts = hosts(routes);
-    let peer = async |clients, tasks| kazoo.queue(&hosts, clients, tasks, grants(tasks));
+    let peer = async |it: Scene| kazoo.queue(&hosts, it.clients, it.tasks, it.grants());
     let url = format!("zookeeper://{hosts}");
     let mut bench = Bench::new("ZooKeeper, 3 servers", url, routes, report);
     bench.against("kazoo", peer).await
@@ -207,29 +208,40 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// Runs every workload. `peer` runs one round with so many clients and tasks.
+    #[allow(clippy::future_not_send)] // it runs on the main task
+    async fn in_all_scenes(&mut self, name: &str, peers: &[impl Subject]) -> Result<()> {
+        let peer = async |it: Scene| it.run(peers).await;
+        self.against(name, &peer).await?;
+        for scene in OTHER_SCENES {
+            (self.routes.iter()).for_each(|it| it.set_delay(scene.round_trip));
+            let clients = warm_clients(&self.url, scene.clients).await?;
+            self.compare(scene, &clients, name, &peer).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the scenes of the overview. `peer` runs one round.
     #[allow(clippy::future_not_send)] // it runs on the main task
     async fn against(
         &mut self,
         name: &str,
-        peer: impl AsyncFn(usize, usize) -> Result<Waits>,
+        peer: impl AsyncFn(Scene) -> Result<Waits>,
     ) -> Result<()> {
         let mut overview = format!("| {} |", self.store);
-        for (title, clients, tasks) in WORKLOADS {
-            let connected = warm_clients(&self.url, clients).await?;
-            let subjects = Vec::from_iter(connected.into_iter().cycle().take(tasks));
-            let peer = async || peer(clients, tasks).await;
-            let rates = self.compare(title, &subjects, name, peer).await?;
+        for scene in SCENES {
+            let clients = warm_clients(&self.url, scene.clients).await?;
+            let rates = self.compare(scene, &clients, name, &peer).await?;
             overview += &format!(" {rates} |");
         }
         let clients = warm_clients(&self.url, 64).await?;
         if clients[0].capabilities().permits {
             let (subjects, mut ours) =
                 (Vec::from_iter(clients.into_iter().map(Permit)), Vec::new());
+            let scene = Scene::of("64 clients, free permits", 64);
             for _ in 0..self.rounds() {
-                ours.push(self.count(run(&subjects)).await?);
+                ours.push(self.count(scene.run(&subjects)).await?);
             }
-            self.row("64 clients, free permits", &ours, "| | |");
+            self.row(scene.title, &ours, "| | |");
             let [rate, ..] = cells(&ours);
             overview += &format!(" {rate} |");
         } else {
@@ -239,20 +251,20 @@ impl<'a> Bench<'a> {
         Ok(())
     }
 
-    /// Adds the row of one workload. `peer` runs one round of the library with this `name`.
+    /// Adds the row of one scene. `peer` runs one round of the library with this `name`.
     /// Returns Leasehold's grants per second, with the peer's in parentheses.
     #[allow(clippy::future_not_send)] // it runs on the main task
     async fn compare(
         &mut self,
-        title: &str,
+        scene: Scene,
         subjects: &[impl Subject],
         name: &str,
-        peer: impl AsyncFn() -> Result<Waits>,
+        peer: impl AsyncFn(Scene) -> Result<Waits>,
     ) -> Result<String> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..self.rounds() {
-            theirs.push(self.count(peer()).await?);
-            ours.push(self.count(run(subjects)).await?);
+            theirs.push(self.count(peer(scene)).await?);
+            ours.push(self.count(scene.run(subjects)).await?);
         }
         let ratios = ours.iter().zip(&theirs);
         let ratios = ratios.map(|(ours, theirs)| ours.grants_per_second / theirs.grants_per_second);
@@ -260,7 +272,7 @@ impl<'a> Bench<'a> {
         // The peer's requests are mixed with those of our idle clients.
         let [rate, _, unfairness] = cells(&theirs);
         self.row(
-            title,
+            scene.title,
             &ours,
             &format!("{name} | {rate} | {unfairness} | {ratio}"),
         );
@@ -326,39 +338,6 @@ fn cells(rounds: &[Round]) -> [String; 3] {
         median(|it| it.requests_per_grant),
         median(|it| it.unfairness),
     ]
-}
-
-/// How many grants a round has.
-const fn grants(tasks: usize) -> usize {
-    128 + 2 * tasks
-}
-
-/// A task for each subject acquires one name, holds it for [`HOLD`], and asks again at once.
-pub(crate) async fn run(subjects: &[impl Subject]) -> Result<Waits> {
-    const NAME: &str = "contended";
-    let (begun, grants) = (Arc::new(AtomicUsize::new(0)), grants(subjects.len()));
-    let (began, mut tasks) = (Instant::now(), JoinSet::new());
-    for subject in subjects {
-        let (subject, begun) = (subject.clone(), Arc::clone(&begun));
-        tasks.spawn(async move {
-            let mut waits = Vec::new();
-            while begun.fetch_add(1, Relaxed) < grants {
-                let asked = Instant::now();
-                let held = subject.acquire(NAME).await?;
-                waits.push(asked.elapsed());
-                hold().await?;
-                subject.release(NAME, held).await?;
-            }
-            anyhow::Ok(waits)
-        });
-    }
-    let waits: Result<Vec<_>> = tasks.join_all().await.into_iter().collect();
-    Ok((waits?.concat(), began.elapsed()))
-}
-
-/// Sleeps for [`HOLD`]. tokio's timers round up, and so would hold longer than Go and Python do.
-pub(crate) async fn hold() -> Result<()> {
-    Ok(spawn_blocking(|| thread::sleep(HOLD)).await?)
 }
 
 /// A client whose wait is too short for a queue of 64, and which then calls again.

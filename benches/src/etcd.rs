@@ -13,12 +13,12 @@ use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 
 use crate::{
     SPAN,
-    contention::Waits,
     cycles::{self, uncontended},
     figures::{self, LEASEHOLD, Metric, Run, Table},
     go,
     hand_off::{self, GRANTS, HOLD},
     report::Report,
+    scene::Waits,
 };
 
 pub(crate) const GO: &str = "Go `concurrency.Mutex`";

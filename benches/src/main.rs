@@ -37,6 +37,7 @@ mod redis;
 mod redlock;
 mod report;
 mod scale;
+mod scene;
 mod width;
 mod zookeeper;
 

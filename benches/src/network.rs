@@ -51,6 +51,7 @@ pub(crate) struct Route {
 /// What the connections of a route share.
 #[derive(Default)]
 struct Link {
+    delay_micros: AtomicU64,
     requests: AtomicU64,
     bytes: AtomicU64,
     bytes_per_second: OnceLock<u64>,
@@ -82,13 +83,19 @@ impl Route {
         let address = listener.local_addr()?;
         let link = Arc::default();
         let shared = Arc::clone(&link);
+        let route = Self { address, link };
+        route.set_delay(delay);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let shared = Arc::clone(&shared);
-                thread::spawn(move || relay(&client, &TcpStream::connect(server)?, delay, &shared));
+                thread::spawn(move || relay(&client, &TcpStream::connect(server)?, &shared));
             }
         });
-        Ok(Self { address, link })
+        Ok(route)
+    }
+
+    pub(crate) fn set_delay(&self, delay: Duration) {
+        (self.link.delay_micros).store(delay.as_micros() as u64, Relaxed);
     }
 
     /// How often a client has sent something.
@@ -107,12 +114,7 @@ impl Route {
     }
 }
 
-fn relay(
-    mut client: &TcpStream,
-    mut server: &TcpStream,
-    delay: Duration,
-    link: &Link,
-) -> io::Result<()> {
+fn relay(mut client: &TcpStream, mut server: &TcpStream, link: &Link) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (sender, delayed) = mpsc::channel::<(Instant, Vec<u8>)>();
@@ -124,6 +126,7 @@ fn relay(
         scope.spawn(move || {
             let mut buffer = vec![0; 1 << 16];
             while let Ok(length @ 1..) = client.read(&mut buffer) {
+                let delay = Duration::from_micros(link.delay_micros.load(Relaxed));
                 let _ = sender.send((link.carry(length) + delay, buffer[..length].to_vec()));
             }
         });

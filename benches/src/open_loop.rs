@@ -12,12 +12,14 @@ use tokio::{
 
 use crate::{
     chart::{self, Series},
-    contention::{self, ROUND_TRIP},
+    contention,
     figures::{Spread, rounded},
+    hand_off::HOLD,
     mysql,
     network::Route,
     redis,
     report::Report,
+    scene::{self, ROUND_TRIP, Scene},
 };
 
 const CLIENTS: usize = 16;
@@ -76,7 +78,7 @@ async fn series(name: &'static str, url: &str, report: &mut Report) -> Result<Se
     let median = |values: Vec<f64>| Spread::of(values).expect("at least one round").median;
     let mut capacities = Vec::new();
     for _ in 0..rounds {
-        let (waits, elapsed) = contention::run(&clients).await?;
+        let (waits, elapsed) = Scene::of(name, CLIENTS).run(&clients).await?;
         capacities.push(waits.len() as f64 / elapsed.as_secs_f64());
     }
     let capacity = median(capacities);
@@ -101,15 +103,14 @@ async fn series(name: &'static str, url: &str, report: &mut Report) -> Result<Se
 
 /// Makes `rate` calls a second, each from a random client, and returns the grants per second.
 async fn offer(clients: &[Client], name: &str, rate: f64, random: &Random) -> Result<f64> {
-    let uniform = || (random.bits() >> 32) as f64 / 2_f64.powi(32);
     let mut arrival = Instant::now();
     let measured = arrival + WARM_UP..arrival + WARM_UP + SPAN;
     let mut calls = JoinSet::new();
     while arrival < measured.end {
         sleep_until(arrival).await;
-        let client = &clients[(uniform() * clients.len() as f64) as usize];
+        let client = &clients[random.bits() as usize % clients.len()];
         calls.spawn(call(client.lock(name).with_wait(WAIT)));
-        arrival += Duration::from_secs_f64(-(1.0 - uniform()).ln() / rate);
+        arrival += scene::exponential(Duration::from_secs_f64(1.0 / rate), random);
     }
     let granted = Result::<Vec<_>>::from_iter(calls.join_all().await)?;
     let good = granted.iter().flatten().filter(|it| measured.contains(it));
@@ -126,7 +127,7 @@ async fn call(lock: Lock) -> Result<Option<Instant>> {
         acquired => acquired?,
     };
     let granted = Instant::now();
-    contention::hold().await?;
+    scene::sleep(HOLD).await?;
     // The work is done, whether or not its release is confirmed.
     let _ = guard.release().await;
     Ok(Some(granted))

@@ -5,7 +5,7 @@ use std::{env, path::PathBuf, process::Command};
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::servers::{ZooKeeperEnsemble, ZooKeeperOptions};
 
-use crate::{contention::Waits, figures, hand_off::HOLD, root};
+use crate::{figures, hand_off::HOLD, root, scene::Waits};
 
 /// With ZooKeeper's default durability.
 pub(crate) fn servers(count: usize) -> ZooKeeperEnsemble {
