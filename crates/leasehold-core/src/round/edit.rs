@@ -5,7 +5,8 @@
 //! value. These edits commute, and each returns the value, on which the round decides as after a read.
 //!
 //! Appends and cuts touch only waiters, and never the first line, which every other write replaces.
-//! So while the first line is unchanged, so are the holders.
+//! So while the first line is unchanged, so are the holders. They also defeat every compare-and-swap,
+//! so they are made only just after a grant: see [`passes_on`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,6 +23,9 @@ const HEAD_START: u32 = 8;
 
 /// A name whose value is older than this is not busy.
 pub(super) const BUSY: Duration = Duration::from_secs(1);
+
+/// A hold is brief for this time and so many round trips, and for [`BUSY`] at most.
+const BRIEF: (Duration, u32) = (Duration::from_millis(100), 8);
 
 /// How many round trips a hold lasts at least, if its release [rests](rest).
 const REST: u32 = 4;
@@ -60,6 +64,20 @@ pub(super) fn joins(command: &Command) -> bool {
         if it.mode == Mode::Exclusive && it.wait.is_some_and(|it| it.ticket.is_none()))
 }
 
+/// Whether `known` is held, and every hold is still brief.
+///
+/// Behind a longer hold, joins and withdrawals are compare-and-swaps, which cost the hand-off little.
+/// As edits they would starve heartbeats, and the renewals of a holder that knows no edits.
+pub(super) fn passes_on<V>(known: &Known<V>, latency: Duration) -> bool {
+    let entry = &known.value.entry;
+    let is_brief = |it: &Member| WRITTEN - it.granted + age(known) + latency < brief(latency);
+    is_held(entry) && entry.members.iter().all(is_brief)
+}
+
+fn brief(latency: Duration) -> Duration {
+    (BRIEF.0 + latency * BRIEF.1).min(BUSY)
+}
+
 /// The waiters in `stored` that `commands` withdraw. A holder's line is never cut, so a withdrawal
 /// that a grant has crossed becomes an ordinary release.
 pub(super) fn cut(stored: &Entry, commands: &[Command]) -> Option<Vec<Owner>> {
@@ -70,15 +88,11 @@ pub(super) fn cut(stored: &Entry, commands: &[Command]) -> Option<Vec<Owner>> {
         _ => None,
     };
     let owners = Vec::from_iter(commands.iter().filter_map(withdrawn));
-    (is_held(stored) && !owners.is_empty()).then_some(owners)
+    (!owners.is_empty()).then_some(owners)
 }
 
-/// The append of the waiters that `draft` adds to `known`. It ignores the draft's other changes.
-pub(super) fn append<V>(
-    known: &Known<V>,
-    draft: &Draft<V>,
-    conditions: &Conditions,
-) -> Option<Append> {
+/// The append of the waiters that `draft` adds. It ignores the draft's other changes.
+pub(super) fn append<V>(draft: &Draft<V>, conditions: &Conditions) -> Option<Append> {
     let Draft { before, entry, .. } = draft;
     let is_new = |it: &Waiter| !has_line(before, &it.owner);
     entry.queue.last().filter(|it| is_new(it))?;
@@ -87,11 +101,10 @@ pub(super) fn append<V>(
     let is_plain = |it: &Waiter| is_new(it) && it.mode == Mode::Exclusive && it.min_hold.is_none();
     let adds_holder = entry.members.iter().any(|it| !has_line(before, &it.owner));
     let patience = added.iter().map(|it| it.alive_until - WRITTEN).min();
-    let max_age = patience? / HEAD_START;
-    let is_hot = age(known) + conditions.latency < max_age;
+    let max_age = brief(conditions.latency).min(patience? / HEAD_START);
     let max_lines = (QUEUE_LIMIT + 1).saturating_sub(added.len());
     let has_room = before.members.len() + before.queue.len() <= max_lines;
-    if !(is_held(before) && is_hot && has_room && added.iter().all(is_plain)) || adds_holder {
+    if !(is_held(before) && has_room && added.iter().all(is_plain)) || adds_holder {
         return None;
     }
     let mut value = Value::default();

@@ -88,18 +88,19 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         if !self.is_repeat() {
             name.append_deadline = Instant::ORIGIN;
-            // It may still be committing. Then the row is locked, which only a write notices.
-            if known.version.is_some() {
-                name.cache.lost(known.version.clone(), true);
-            }
+        }
+        // It may still be committing. Then the row is locked, which only a write notices.
+        if known.version.is_some() {
+            (self.copy.as_mut().unwrap_or(name).cache).lost(known.version.clone(), true);
         }
         None
     }
 
     /// The cut of the waiters in `known` that withdraw.
-    pub(super) fn cut(&mut self, known: &Known<V>) -> Option<Step<V>> {
+    pub(super) fn cut(&mut self, known: &Known<V>, conditions: &Conditions) -> Option<Step<V>> {
         let entry = &known.value.entry;
-        let owners = edit::cut(entry, &self.commands).filter(|_| self.may_add_or_cut())?;
+        let owners = edit::cut(entry, &self.commands);
+        let owners = owners.filter(|_| self.may_add_or_cut(known, conditions))?;
         let mut watchers = entry.queue.iter().take(WATCHFUL as usize);
         let is_watcher = watchers.any(|it| owners.contains(&it.owner));
         self.edits.in_flight = Some(InFlight::Cut { is_watcher });
@@ -122,8 +123,8 @@ impl<V: Clone + PartialEq> Round<V> {
             }
             return None;
         }
-        if self.may_add_or_cut()
-            && let Some(mut append) = edit::append(&stored, draft, conditions)
+        if self.may_add_or_cut(&stored, conditions)
+            && let Some(mut append) = edit::append(draft, conditions)
         {
             if name.is_shedding(conditions.now) {
                 // Otherwise all that have been shed would join a queue that they have seen short.
@@ -173,7 +174,7 @@ impl<V: Clone + PartialEq> Round<V> {
         is_proven && is_needed && !self.commands.iter().any(has_min_hold)
     }
 
-    const fn may_add_or_cut(&self) -> bool {
-        self.edits.made < MOST && !self.is_repeat()
+    fn may_add_or_cut(&self, known: &Known<V>, conditions: &Conditions) -> bool {
+        self.edits.made < MOST && !self.is_repeat() && edit::passes_on(known, conditions.latency)
     }
 }

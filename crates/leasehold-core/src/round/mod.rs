@@ -200,7 +200,7 @@ impl<V: Clone + PartialEq> Round<V> {
         if let Some(read) = self.await_append(name, &known, asked_at) {
             return read;
         }
-        if may_edit && let Some(cut) = self.cut(&known) {
+        if may_edit && let Some(cut) = self.cut(&known, conditions) {
             return cut;
         }
         let state = self.copy.as_mut().unwrap_or(name);

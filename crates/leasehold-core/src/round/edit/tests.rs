@@ -151,6 +151,16 @@ fn a_join_is_appended_only_to_a_young_row_with_room() {
 }
 
 #[test]
+fn behind_a_long_hold_joins_and_withdrawals_are_compare_and_swaps() {
+    let mut known = row(&[R, R, X]);
+    known.value.entry.members[1].granted = WRITTEN.before(Duration::from_millis(200));
+    for command in [join(5, X), release(2)] {
+        let step = decide_with(known.clone(), &[command], 0, clocks());
+        std::assert_matches!(step, Step::Write(_));
+    }
+}
+
+#[test]
 fn an_edit_that_one_version_refuses_twice_becomes_a_compare_and_swap() {
     let (mut name, known) = (NameState::default(), row(&[X, X]));
     let mut round = Round::new([renew(0, X)].into(), Instant::ORIGIN, None);
@@ -186,10 +196,12 @@ fn a_withdrawal_outwaits_an_unanswered_append_and_then_writes() {
     let Step::Append(append, _) = join.apply(&mut name, known.clone(), 0, &SQL, clocks()) else {
         panic!("it does not append")
     };
-    let mut round = Round::new([release(5)].into(), Instant::ORIGIN, None);
-    let mut apply = || round.apply(&mut name, known.clone(), 0, &SQL, clocks());
-    std::assert_matches!(apply(), Step::Read { at, .. } if at == Some(append.deadline));
-    std::assert_matches!(apply(), Step::Write(_));
+    for copy in [Some(name.clone()), None] {
+        let mut round = Round::new([release(5)].into(), Instant::ORIGIN, copy);
+        let mut apply = || round.apply(&mut name, known.clone(), 0, &SQL, clocks());
+        std::assert_matches!(apply(), Step::Read { at, .. } if at == Some(append.deadline));
+        std::assert_matches!(apply(), Step::Write(_));
+    }
 }
 
 #[test]

@@ -161,6 +161,28 @@ async fn a_long_holder_of_either_release_keeps_its_lock_behind_short_waits() {
     }
 }
 
+/// Each call is that of a new process, as when a script retries `leasehold run --wait`.
+#[tokio::test(start_paused = true)]
+#[ignore = "deep: many calls"]
+async fn a_holder_and_a_patient_waiter_outlast_the_short_waits_of_new_processes() {
+    for client in [Sql::former_client, Sql::client] {
+        let sql = server(None);
+        let lock = client(&sql, 98).lock("x").with_ttl(9 * SECOND);
+        let guard = lock.acquire().await.unwrap();
+        let patient = sql.client(99).lock("x").with_wait(Duration::MAX);
+        let patient = tokio::spawn(async move { patient.acquire().await.unwrap() });
+        let (mut tasks, random) = (JoinSet::new(), Random::seeded(0));
+        for seed in 100..1000 {
+            let lock = sql.client(seed).lock("x").with_wait(SECOND / 2);
+            tasks.spawn(async move { lock.acquire().await.is_ok() });
+            sleep(Duration::from_millis(8 + random.bits() % 15)).await;
+        }
+        guard.check().unwrap();
+        guard.release().await.unwrap();
+        drop(timeout(SECOND, patient).await.unwrap().unwrap());
+    }
+}
+
 /// The crowd would pause for it only after 3.6 s.
 #[tokio::test(start_paused = true)]
 async fn a_holder_extends_its_short_lease_soon_behind_short_waits() {

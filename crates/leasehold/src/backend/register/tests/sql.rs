@@ -168,7 +168,7 @@ impl Sql {
 
     async fn apply(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
         let (server, change) = (&self.0, swap.change);
-        let current = server.cells.read(CallContext::NORMAL, change.key).await?;
+        let current = self.aged(server.cells.read(CallContext::NORMAL, change.key).await?);
         let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
         let take = |count: &AtomicU32| {
             let taken = count.try_update(Relaxed, Relaxed, |it| it.checked_sub(1));
@@ -242,12 +242,23 @@ impl Sql {
         let cells = self.0.cells.0.lock().unwrap();
         let (version, text) = cells.values.get(key).cloned()?;
         let (age, floor) = (None, cells.floor);
-        Some(Found {
+        self.aged(Some(Found {
             version,
             text,
             age,
             floor,
-        })
+        }))
+    }
+
+    /// A server that makes edits tells a row's age. Appends and cuts keep that, and the first line.
+    fn aged(&self, found: Option<Found<u64>>) -> Option<Found<u64>> {
+        let found = found?;
+        let age = (self.0.clock.as_ref().zip(wire::parse(&found.text)))
+            .map(|(clock, it)| clock.wall_micros().saturating_sub(it.moment.wall_micros));
+        // That time is the draft's, which then had to travel.
+        let transit = self.0.profile.round_trip / 2;
+        let age = age.map(|it| Duration::from_micros(it).saturating_sub(transit));
+        Some(Found { age, ..found })
     }
 
     /// Returns the token if the edit is made. As on PostgreSQL, only a prefix swap waits for the disk.
@@ -264,7 +275,7 @@ impl Sql {
             } => ((row.floor + 1).max(*last_token), &notifications[..]),
             _ => (0, &[][..]),
         };
-        let text = edit.apply(&row.text, Duration::ZERO, now, token)?;
+        let text = edit.apply(&row.text, row.age?, now, token)?;
         if token > 0 && !server.profile.commit.is_zero() {
             sleep(server.profile.commit).await;
         }
@@ -299,7 +310,8 @@ impl Register for Sql {
     }
 
     async fn read(&self, _: &CallContext, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        self.send(self.0.cells.read(CallContext::NORMAL, key)).await
+        self.send(async { Ok(self.aged(self.0.cells.read(CallContext::NORMAL, key).await?)) })
+            .await
     }
 
     async fn write(
