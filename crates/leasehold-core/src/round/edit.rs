@@ -68,6 +68,8 @@ pub(super) fn joins(command: &Command) -> bool {
 ///
 /// Behind a longer hold, joins and withdrawals are compare-and-swaps, which cost the hand-off little.
 /// As edits they would starve heartbeats, and the renewals of a holder that knows no edits.
+/// A write from another machine stores only the age that it has observed, so a hold can seem brief
+/// again until a waiter or the holder writes.
 pub(super) fn passes_on<V>(known: &Known<V>, latency: Duration) -> bool {
     let entry = &known.value.entry;
     let is_brief = |it: &Member| WRITTEN - it.granted + age(known) + latency < brief(latency);
@@ -91,8 +93,12 @@ pub(super) fn cut(stored: &Entry, commands: &[Command]) -> Option<Vec<Owner>> {
     (!owners.is_empty()).then_some(owners)
 }
 
-/// The append of the waiters that `draft` adds. It ignores the draft's other changes.
-pub(super) fn append<V>(draft: &Draft<V>, conditions: &Conditions) -> Option<Append> {
+/// The append of the waiters that `draft` adds to `known`. It ignores the draft's other changes.
+pub(super) fn append<V>(
+    known: &Known<V>,
+    draft: &Draft<V>,
+    conditions: &Conditions,
+) -> Option<Append> {
     let Draft { before, entry, .. } = draft;
     let is_new = |it: &Waiter| !has_line(before, &it.owner);
     entry.queue.last().filter(|it| is_new(it))?;
@@ -102,9 +108,10 @@ pub(super) fn append<V>(draft: &Draft<V>, conditions: &Conditions) -> Option<App
     let adds_holder = entry.members.iter().any(|it| !has_line(before, &it.owner));
     let patience = added.iter().map(|it| it.alive_until - WRITTEN).min();
     let max_age = brief(conditions.latency).min(patience? / HEAD_START);
+    let is_young = age(known) + conditions.latency < max_age;
     let max_lines = (QUEUE_LIMIT + 1).saturating_sub(added.len());
     let has_room = before.members.len() + before.queue.len() <= max_lines;
-    if !(is_held(before) && has_room && added.iter().all(is_plain)) || adds_holder {
+    if !(is_young && has_room && added.iter().all(is_plain)) || adds_holder {
         return None;
     }
     let mut value = Value::default();

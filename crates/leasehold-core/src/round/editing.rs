@@ -79,11 +79,14 @@ impl<V: Clone + PartialEq> Round<V> {
         asked_at: Instant,
     ) -> Option<Step<V>> {
         let releases = (self.commands.iter()).any(|it| matches!(it, Command::Release(..)));
-        if !releases || name.append_deadline == Instant::ORIGIN {
+        // The round that a repeat passes may have cleared the name's deadline since.
+        let deadline =
+            (self.copy.as_ref().unwrap_or(name).append_deadline).max(name.append_deadline);
+        if !releases || deadline == Instant::ORIGIN {
             return None;
         }
-        if asked_at < name.append_deadline || self.source != Source::Store {
-            self.stepped_at = self.stepped_at.max(name.append_deadline);
+        if asked_at < deadline || self.source != Source::Store {
+            self.stepped_at = self.stepped_at.max(deadline);
             return Some(self.read_at(Some(self.stepped_at)));
         }
         if !self.is_repeat() {
@@ -124,7 +127,7 @@ impl<V: Clone + PartialEq> Round<V> {
             return None;
         }
         if self.may_add_or_cut(&stored, conditions)
-            && let Some(mut append) = edit::append(draft, conditions)
+            && let Some(mut append) = edit::append(&stored, draft, conditions)
         {
             if name.is_shedding(conditions.now) {
                 // Otherwise all that have been shed would join a queue that they have seen short.

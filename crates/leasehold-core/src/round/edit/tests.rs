@@ -196,7 +196,8 @@ fn a_withdrawal_outwaits_an_unanswered_append_and_then_writes() {
     let Step::Append(append, _) = join.apply(&mut name, known.clone(), 0, &SQL, clocks()) else {
         panic!("it does not append")
     };
-    for copy in [Some(name.clone()), None] {
+    // The second repeat runs after the first round has cleared the name's deadline.
+    for copy in [Some(name.clone()), None, Some(name.clone())] {
         let mut round = Round::new([release(5)].into(), Instant::ORIGIN, copy);
         let mut apply = || round.apply(&mut name, known.clone(), 0, &SQL, clocks());
         std::assert_matches!(apply(), Step::Read { at, .. } if at == Some(append.deadline));
