@@ -5,8 +5,7 @@
 //! value. These edits commute, and each returns the value, on which the round decides as after a read.
 //!
 //! Appends and cuts touch only waiters, and never the first line, which every other write replaces.
-//! So while the first line is unchanged, so are the holders. They also defeat every compare-and-swap,
-//! so they are made only just after a grant: see [`passes_on`].
+//! So while the first line is unchanged, so are the holders.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -64,20 +63,17 @@ pub(super) fn joins(command: &Command) -> bool {
         if it.mode == Mode::Exclusive && it.wait.is_some_and(|it| it.ticket.is_none()))
 }
 
-/// Whether `known` is held, and every hold is still brief.
-///
-/// Behind a longer hold, joins and withdrawals are compare-and-swaps, which cost the hand-off little.
-/// As edits they would starve heartbeats, and the renewals of a holder that knows no edits.
-/// A write from another machine stores only the age that it has observed, so a hold can seem brief
-/// again until a waiter or the holder writes.
-pub(super) fn passes_on<V>(known: &Known<V>, latency: Duration) -> bool {
-    let entry = &known.value.entry;
-    let is_brief = |it: &Member| WRITTEN - it.granted + age(known) + latency < brief(latency);
-    is_held(entry) && entry.members.iter().all(is_brief)
-}
-
-fn brief(latency: Duration) -> Duration {
-    (BRIEF.0 + latency * BRIEF.1).min(BUSY)
+/// Adds the age of `known` to its brief holds, so that a write does not make them look new again.
+/// A draft alone counts only the part that is certain, which between machines is none.
+pub(super) fn date_holds<V>(known: &mut Known<V>) {
+    let age = known.age.unwrap_or_default();
+    let unproven = age.claimed.saturating_sub(age.certain).min(BUSY);
+    for holder in &mut known.value.entry.members {
+        // A minimum hold counts from the grant, so wrong clocks must not move that far.
+        if WRITTEN - holder.granted < BUSY {
+            holder.granted = holder.granted.before(unproven);
+        }
+    }
 }
 
 /// The waiters in `stored` that `commands` withdraw. A holder's line is never cut, so a withdrawal
@@ -90,10 +86,14 @@ pub(super) fn cut(stored: &Entry, commands: &[Command]) -> Option<Vec<Owner>> {
         _ => None,
     };
     let owners = Vec::from_iter(commands.iter().filter_map(withdrawn));
-    (!owners.is_empty()).then_some(owners)
+    (is_held(stored) && !owners.is_empty()).then_some(owners)
 }
 
 /// The append of the waiters that `draft` adds to `known`. It ignores the draft's other changes.
+///
+/// Behind a hold that is not [brief](BRIEF), a join is a compare-and-swap, which costs the hand-off
+/// little. Appends would starve heartbeats, and the renewals of a holder that knows no edits. Cuts need
+/// no such limit, because each follows a join.
 pub(super) fn append<V>(
     known: &Known<V>,
     draft: &Draft<V>,
@@ -107,11 +107,14 @@ pub(super) fn append<V>(
     let is_plain = |it: &Waiter| is_new(it) && it.mode == Mode::Exclusive && it.min_hold.is_none();
     let adds_holder = entry.members.iter().any(|it| !has_line(before, &it.owner));
     let patience = added.iter().map(|it| it.alive_until - WRITTEN).min();
-    let max_age = brief(conditions.latency).min(patience? / HEAD_START);
-    let is_young = age(known) + conditions.latency < max_age;
+    let brief = (BRIEF.0 + conditions.latency * BRIEF.1).min(BUSY);
+    let max_age = brief.min(patience? / HEAD_START);
+    let age = age(known) + conditions.latency;
+    let is_brief = |it: &Member| WRITTEN - it.granted + age < brief;
+    let is_hot = age < max_age && known.value.entry.members.iter().all(is_brief);
     let max_lines = (QUEUE_LIMIT + 1).saturating_sub(added.len());
     let has_room = before.members.len() + before.queue.len() <= max_lines;
-    if !(is_young && has_room && added.iter().all(is_plain)) || adds_holder {
+    if !(is_held(before) && is_hot && has_room && added.iter().all(is_plain)) || adds_holder {
         return None;
     }
     let mut value = Value::default();

@@ -100,10 +100,9 @@ impl<V: Clone + PartialEq> Round<V> {
     }
 
     /// The cut of the waiters in `known` that withdraw.
-    pub(super) fn cut(&mut self, known: &Known<V>, conditions: &Conditions) -> Option<Step<V>> {
+    pub(super) fn cut(&mut self, known: &Known<V>) -> Option<Step<V>> {
         let entry = &known.value.entry;
-        let owners = edit::cut(entry, &self.commands);
-        let owners = owners.filter(|_| self.may_add_or_cut(known, conditions))?;
+        let owners = edit::cut(entry, &self.commands).filter(|_| self.may_add_or_cut())?;
         let mut watchers = entry.queue.iter().take(WATCHFUL as usize);
         let is_watcher = watchers.any(|it| owners.contains(&it.owner));
         self.edits.in_flight = Some(InFlight::Cut { is_watcher });
@@ -126,7 +125,7 @@ impl<V: Clone + PartialEq> Round<V> {
             }
             return None;
         }
-        if self.may_add_or_cut(&stored, conditions)
+        if self.may_add_or_cut()
             && let Some(mut append) = edit::append(&stored, draft, conditions)
         {
             if name.is_shedding(conditions.now) {
@@ -177,7 +176,7 @@ impl<V: Clone + PartialEq> Round<V> {
         is_proven && is_needed && !self.commands.iter().any(has_min_hold)
     }
 
-    fn may_add_or_cut(&self, known: &Known<V>, conditions: &Conditions) -> bool {
-        self.edits.made < MOST && !self.is_repeat() && edit::passes_on(known, conditions.latency)
+    const fn may_add_or_cut(&self) -> bool {
+        self.edits.made < MOST && !self.is_repeat()
     }
 }

@@ -189,7 +189,7 @@ impl<V: Clone + PartialEq> Round<V> {
     pub fn apply(
         &mut self,
         name: &mut NameState<V>,
-        known: Known<V>,
+        mut known: Known<V>,
         base: u64,
         conditions: &Conditions,
         mut clocks: LocalClocks,
@@ -200,7 +200,7 @@ impl<V: Clone + PartialEq> Round<V> {
         if let Some(read) = self.await_append(name, &known, asked_at) {
             return read;
         }
-        if may_edit && let Some(cut) = self.cut(&known, conditions) {
+        if may_edit && let Some(cut) = self.cut(&known) {
             return cut;
         }
         let state = self.copy.as_mut().unwrap_or(name);
@@ -210,6 +210,9 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         let last_token = known.value.last_token;
         let (stored, now) = (may_edit.then(|| known.clone()), clocks.now);
+        if may_edit {
+            edit::date_holds(&mut known);
+        }
         // The attempt that has just appended its line needs no heartbeat.
         clocks.is_polled |= self.edits.has_appended;
         let mut draft = state.draft(known, &self.commands, base, conditions, clocks);

@@ -151,13 +151,23 @@ fn a_join_is_appended_only_to_a_young_row_with_room() {
 }
 
 #[test]
-fn behind_a_long_hold_joins_and_withdrawals_are_compare_and_swaps() {
-    let mut known = row(&[R, R, X]);
-    known.value.entry.members[1].granted = WRITTEN.before(Duration::from_millis(200));
-    for command in [join(5, X), release(2)] {
-        let step = decide_with(known.clone(), &[command], 0, clocks());
-        std::assert_matches!(step, Step::Write(_));
+fn behind_a_long_hold_a_join_is_a_compare_and_swap_that_stores_its_length() {
+    const LONG: Duration = Duration::from_millis(200);
+    let mut known = row(&[X]);
+    known.age.as_mut().unwrap().claimed = LONG;
+    for number in [5, 6] {
+        let Step::Write(draft) = decide_with(known.clone(), &[join(number, X)], 0, clocks()) else {
+            panic!("{number} is appended")
+        };
+        known = Known {
+            value: draft.value,
+            ..row(&[X])
+        };
     }
+    std::assert_matches!(
+        decide_with(known, &[release(5)], 0, clocks()),
+        Step::Cut(..)
+    );
 }
 
 #[test]

@@ -140,8 +140,13 @@ async fn assert_keeps_granting(clients: u64, poll: Option<Duration>, load: f64) 
             .open_loop(load * capacity)
             .await;
         let share = rates.iter().sum::<f64>() / capacity;
-        // Each of many clients has few calls, and so takes longer to learn the queue's speed.
-        let floor = if clients > 16 { 0.5 } else { 0.7 };
+        let floor = match clients {
+            // Each has few calls, and so takes longer to learn the queue's speed.
+            17.. => 0.5,
+            // A release waits for its own process's cut and append. The capacity is almost twice as high.
+            ..16 if edits => 0.6,
+            _ => 0.7,
+        };
         assert!(
             share > floor,
             "{clients} clients at {load} times the capacity got {share:.2} of it; edits: {edits}"
