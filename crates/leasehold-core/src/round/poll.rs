@@ -53,12 +53,11 @@ impl Holds {
         // Zero means "ask again at once", which only a young holder justifies.
         const SHORTEST: Duration = Duration::from_millis(1);
         let (hold, latency) = (self.age.max(self.previous_age), conditions.latency);
-        // A holder's age includes the polls in which it learns of its grant, and its release.
-        let hand_off = latency * 2 + conditions.write_latency;
-        let is_young = conditions.can_edit && hold < hand_off;
+        // A holder's age includes the round trips in which it learns of its grant and releases it.
+        let is_young = conditions.can_edit && hold < latency * 2;
         // Further back, the acquisition scales the interval by the place.
         let interval = match conditions.can_edit {
-            true => hold.saturating_sub(hand_off) / 2 + latency * place.min(WATCHFUL),
+            true => hold.saturating_sub(latency * 2) / 2 + latency * place.min(WATCHFUL),
             false => hold / 2 + latency * place * 2,
         };
         let interval = if is_young {
