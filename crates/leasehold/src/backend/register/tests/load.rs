@@ -144,7 +144,7 @@ async fn assert_keeps_granting(clients: u64, poll: Option<Duration>, load: f64) 
             // Each has few calls, and so takes longer to learn the queue's speed.
             17.. => 0.5,
             // A release waits for its own process's cut and append. The capacity is almost twice as high.
-            ..16 if edits => 0.6,
+            4 if edits => 0.6,
             _ => 0.7,
         };
         assert!(
