@@ -17,6 +17,7 @@ use crate::{
     register::{Answer, Command, Draft, Known, LocalClocks, NameCache},
 };
 
+mod crowd;
 mod edit;
 mod editing;
 mod last_read;

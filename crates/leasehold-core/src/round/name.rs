@@ -4,8 +4,8 @@ use alloc::{borrow::Cow, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Answer, Command, Conditions, Draft, Holds, Known, LastRead, LocalClocks, NameCache, edit,
-    pacing::QueuePacing, shedding::Shedding,
+    Answer, Command, Conditions, Draft, Holds, Known, LastRead, LocalClocks, NameCache, crowd,
+    edit, pacing::QueuePacing, shedding::Shedding,
 };
 use crate::{Attempt, Busy, Grant, Instant, Request, entry::Entry, register::Everyone};
 
@@ -69,8 +69,11 @@ impl<V: Clone + PartialEq> NameState<V> {
             commands.to_mut()[index] = Command::EXPIRE;
         }
         // Only a draft tells who would have to queue, and behind whom.
-        let spare =
-            (self.shedding.is_active(conditions.now)).then(|| (known.clone(), clocks.clone()));
+        let is_shedding = self.is_shedding(conditions.now);
+        let is_in_crowd = conditions.can_edit
+            && self.overtaken_at.is_some()
+            && self.pacing.has_churn(conditions.now);
+        let spare = (is_shedding || is_in_crowd).then(|| (known.clone(), clocks.clone()));
         let is_fresh = known.age.is_some();
         let mut draft = self.cache.draft_above(base, known, &commands, clocks);
         if is_fresh {
@@ -78,7 +81,14 @@ impl<V: Clone + PartialEq> NameState<V> {
         }
         let mut shed = Vec::new();
         if let Some((known, clocks)) = spare {
-            shed = self.shedding.shed(&draft, &commands, now, conditions);
+            if is_in_crowd {
+                shed = crowd::shed(&draft, &commands, now, conditions.now);
+            }
+            if !shed.is_empty() {
+                self.pacing.note_churn(conditions.now);
+            } else if is_shedding {
+                shed = self.shedding.shed(&draft, &commands, now, conditions);
+            }
             for &(index, _) in &shed {
                 commands.to_mut()[index] = Command::EXPIRE;
             }

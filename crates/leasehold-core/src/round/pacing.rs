@@ -32,7 +32,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 const LATE_EXIT: Duration = Duration::from_secs(1);
 
 /// For how long after a withdrawal this process's waiters count as short-lived.
-const CHURN: Duration = Duration::from_secs(10);
+pub(super) const CHURN: Duration = Duration::from_secs(10);
 
 /// What a process knows about its store at one instant.
 #[derive(Clone, Copy, Debug)]
@@ -107,6 +107,11 @@ impl QueuePacing {
         self.withdrawn_at.is_some_and(|it| now - it < CHURN)
     }
 
+    /// A waiter has left the queue, or has stayed out in place of that.
+    pub(super) const fn note_churn(&mut self, now: Instant) {
+        self.withdrawn_at = Some(now);
+    }
+
     /// Spreads heartbeats, and returns the attempts that must not join the queue yet.
     fn pace(
         &mut self,
@@ -170,7 +175,7 @@ impl QueuePacing {
         self.ttls = (stored.members.iter().filter(|it| !it.kept).map(ttl)).collect();
         let withdraws = |it: &Command| matches!(it, Command::Release(it, _) if !holds(stored, it));
         if commands.iter().any(withdraws) {
-            self.withdrawn_at = Some(now);
+            self.note_churn(now);
         }
     }
 

@@ -190,7 +190,7 @@ impl Shedding {
 }
 
 /// The index of the command with which `owner` waits, and when that wait ends.
-fn join_of(owner: &Owner, commands: &[Command]) -> Option<(usize, Instant)> {
+pub(super) fn join_of(owner: &Owner, commands: &[Command]) -> Option<(usize, Instant)> {
     let join = |(index, command): (usize, &Command)| match command {
         Command::Acquire(it) if it.owner == *owner => Some((index, it.wait?.give_up)),
         _ => None,

@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     process::Stdio,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
@@ -18,6 +18,7 @@ use leasehold_testkit::{
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
+    runtime::Runtime,
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -35,7 +36,9 @@ struct Site {
 
 impl Site {
     async fn new(server: SocketAddr, url_at: impl Fn(SocketAddr) -> String + Send) -> Self {
-        let proxy = Proxy::start(server).await;
+        // On the crowd's runtime, a holder's requests would wait for seconds behind the crowd's work.
+        static NETWORK: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+        let proxy = NETWORK.spawn(Proxy::start(server)).await.unwrap();
         let url = url_at(proxy.address());
         Self { proxy, url }
     }
