@@ -4,12 +4,12 @@ use leasehold::{
     backend::{
         mysql::{self, Mysql},
         postgres::{self, Postgres},
-        register::{Change, Edit, Register, Written},
+        register::{Change, Edit, Register, Swap, Written},
     },
     clock::Clock,
 };
 use leasehold_testkit::servers::{MariadbServer, PgBouncer, PostgresServer};
-use sqlx::{Connection, PgConnection};
+use sqlx::{Connection, MySqlConnection, PgConnection};
 
 use super::*;
 
@@ -49,17 +49,20 @@ fn one_of_each() -> [Edit; 3] {
     ]
 }
 
-async fn put(table: &impl Register<Version = i64>, text: &str) -> i64 {
-    let seen = table.open(CX, "x").await.unwrap().unwrap().version;
-    let change = Change {
+const fn change<'a>(seen: &'a i64, text: &'a str) -> Change<'a, i64> {
+    Change {
         key: "x",
-        seen: Some(&seen),
+        seen: Some(seen),
         text,
         is_free: false,
         last_token: 0,
         notifications: &[],
-    };
-    let Written::Done(versions) = table.write(CX, &[change]).await.unwrap() else {
+    }
+}
+
+async fn put(table: &impl Register<Version = i64>, text: &str) -> i64 {
+    let seen = table.open(CX, "x").await.unwrap().unwrap().version;
+    let Written::Done(versions) = table.write(CX, &[change(&seen, text)]).await.unwrap() else {
         panic!("nobody else writes")
     };
     versions[0].unwrap()
@@ -185,6 +188,26 @@ async fn no_edit_waits_for_a_locked_postgres_row() {
     }
 }
 
+async fn no_lost_join_waits_for_a_locked_row(url: &str, table: &impl Register<Version = i64>) {
+    let (old, current) = (put(table, KEPT).await, put(table, HELD).await);
+    let join = async |seen: i64| {
+        let swap = Swap {
+            change: change(&seen, "second\n"),
+            hinted: None,
+            opens: true,
+        };
+        table.swap(CX, swap).await.unwrap()
+    };
+    let mut person = MySqlConnection::connect(url).await.unwrap();
+    let lock = sqlx::raw_sql("BEGIN; SELECT 1 FROM leasehold_locks WHERE name = 'x' FOR UPDATE");
+    lock.execute(&mut person).await.unwrap();
+    let (written, winner) = join(old).await;
+    assert_eq!(written, Written::Changed);
+    assert_eq!(winner.expect("no lock wait").version, current);
+    person.close().await.unwrap();
+    std::assert_matches!(join(current).await.0, Written::Done(_));
+}
+
 /// To a client, a promoted replica is the same rows under another `server_id`.
 async fn check_mysql(server: MariadbServer) {
     let config = mysql::Config::from_url(&server.url()).unwrap();
@@ -195,6 +218,7 @@ async fn check_mysql(server: MariadbServer) {
     let news =
         || server.sql("SELECT COUNT(*) FROM test.leasehold_news WHERE message LIKE 'granted _%'");
     assert_eq!(news().trim(), "4", "only the swaps that were made notify");
+    no_lost_join_waits_for_a_locked_row(&server.url(), table).await;
 
     put(table, HELD).await;
     tokio::time::sleep(Duration::from_secs(1)).await;

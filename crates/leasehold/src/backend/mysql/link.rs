@@ -70,10 +70,18 @@ enum Request<'a> {
     },
     /// An idempotent write, which may match no row.
     Execute(&'a str),
-    /// The writes for a server, and a query whose result follows a single write that matched no row.
-    Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), Option<&'a str>),
+    /// The writes for a server.
+    Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), Reads<'a>),
     /// Writes that are committed whether or not they match a row, and a query that follows them.
     Edit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), &'a str),
+}
+
+/// The queries in the request of a single write.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Reads<'a> {
+    pub(super) before: Option<&'a str>,
+    /// Its result is returned if the write has matched no row.
+    pub(super) after: Option<&'a str>,
 }
 
 /// The server, and its results after that of the guard.
@@ -184,18 +192,17 @@ impl Link {
         cx: &CallContext,
         writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
     ) -> Result<bool, Error> {
-        Ok(self.commit_or_read(cx, writes, None).await?.is_ok())
+        Ok((self.commit_or_read(cx, writes, Reads::default()).await?).is_ok())
     }
 
-    /// The same. If a single write matches no row, the error is the reply to `query`, which is sent
-    /// in the same request.
+    /// The same. If a single write matches no row, the error is the reply to the query after it.
     pub(super) async fn commit_or_read(
         &self,
         cx: &CallContext,
         writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
-        query: Option<&str>,
+        reads: Reads<'_>,
     ) -> Result<Result<(), Option<Reply>>, Error> {
-        match self.request(cx, Request::Commit(&writes, query)).await {
+        match self.request(cx, Request::Commit(&writes, reads)).await {
             Err(error) if error.class == Class::Conflict => Ok(Err(None)),
             Ok(Some((_, results))) if results.is_empty() => Ok(Ok(())),
             reply => Ok(Err(reply?.map(Reply::of_last_statement))),
@@ -320,7 +327,7 @@ impl Link {
     ) -> Result<Option<Vec<ResultSet>>, Error> {
         let server = Arc::clone(&pooled.session.server);
         let guard = &server.guard;
-        let (writes, query) = match request {
+        let (writes, reads) = match request {
             Request::Read(script)
             | Request::Poll(script)
             | Request::Execute(script)
@@ -348,14 +355,17 @@ impl Link {
                 let (written, read) = self.conclude(pooled, &script, last, Some(query)).await?;
                 return Ok(Some(Vec::from_iter([written].into_iter().chain(read))));
             }
-            Request::Commit(writes, query) => (writes(&server), query),
+            Request::Commit(writes, reads) => (writes(&server), reads),
         };
         let is_made = match &writes[..] {
             [] => false,
-            [write] => match self.conclude(pooled, &[guard], write, query).await? {
-                (written, Some(read)) if written.affected == 0 => return Ok(Some(vec![read])),
-                (written, _) => written.affected > 0,
-            },
+            [write] => {
+                let first = Vec::from_iter([guard.as_str()].into_iter().chain(reads.before));
+                match self.conclude(pooled, &first, write, reads.after).await? {
+                    (written, Some(read)) if written.affected == 0 => return Ok(Some(vec![read])),
+                    (written, _) => written.affected > 0,
+                }
+            }
             _ => {
                 let idle = (IDLE_TRANSACTION + self.pool.latency.get() * 2).as_secs();
                 let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
@@ -417,10 +427,10 @@ impl Link {
             semi_sync.check((&before, &after), self.config().requires_semi_sync)?;
         }
         let read = query.map(|_| results.remove(statements.len() - 2));
-        let (rows, affected) = (
-            Vec::new(),
-            results[..=at].iter().map(|it| it.affected).sum(),
-        );
+        // `SELECT ... INTO` counts its row too.
+        let writes =
+            (statements.iter().zip(&results[..=at])).filter(|it| !it.0.starts_with("SELECT"));
+        let (rows, affected) = (Vec::new(), writes.map(|it| it.1.affected).sum());
         Ok((ResultSet { rows, affected }, read))
     }
 }

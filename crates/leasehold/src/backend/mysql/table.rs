@@ -21,7 +21,7 @@ use super::{
     epoch::{self, Epoch, Memory, Standing},
     failure::Error,
     health,
-    link::{Link, Reply},
+    link::{Link, Reads, Reply},
     notifications::Notifications,
     recent::RecentKeys,
     replication, schema,
@@ -54,6 +54,9 @@ pub struct Table {
 }
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+
+/// The version that a join has looked at.
+const SEEN: &str = "@leasehold_version";
 
 /// The columns that [`found`] reads.
 const VALUE: &str =
@@ -219,10 +222,22 @@ impl Table {
         };
         // In one order, so that two never wait for each other.
         pairs.sort_by_key(|(change, ..)| change.key);
+        // An `UPDATE` waits for the row even if its version is long gone, and InnoDB slows to a crawl
+        // when a crowd waits for one row. So a join first looks at the version, which takes no lock.
+        let is_join = swap.is_some_and(|it| it.opens && it.change.notifications.is_empty());
+        let look = (is_join && !self.lacks_prepare.load(Relaxed)).then(|| {
+            let key = literal(changes[0].key);
+            format!("SELECT MAX(version) INTO {SEEN} FROM leasehold_locks WHERE name = {key}")
+        });
         let writes = |server: &Server| {
             let mut writes = Vec::new();
             for (change, seen, notifications) in &pairs {
-                writes.push(update(change, seen ^ server.salt, version ^ server.salt));
+                let seen = seen ^ server.salt;
+                let write = update(change, seen, version ^ server.salt);
+                writes.push(match look {
+                    Some(_) => format!("{write} AND {SEEN} = {seen}"),
+                    None => write,
+                });
                 writes.extend(notifications.clone());
             }
             writes
@@ -230,7 +245,13 @@ impl Table {
         // An acquire may inherit a holder's token, so it always checks for a restore.
         let identifies = swap.is_some_and(|it| it.opens || self.is_check_due());
         let select = swap.map(|it| query(it.change.key, identifies, it.change.text.lines().next()));
-        let commit = || Box::pin(self.link.commit_or_read(cx, writes, select.as_deref()));
+        let (before, after) = (look.as_deref(), select.as_deref());
+        let commit = || {
+            Box::pin(
+                self.link
+                    .commit_or_read(cx, writes, Reads { before, after }),
+            )
+        };
         let reply = match schema::with_tables(cx, &self.link, commit).await? {
             Ok(()) => return Ok((Written::Done(vec![Some(version); changes.len()]), None)),
             Err(None) => return Ok((Written::Changed, None)),
