@@ -151,13 +151,13 @@ impl Edits {
             };
         };
         let name = name(state, at);
-        (name.overtaken_at, name.last_read) = (None, None);
+        (name.overtaken_at, name.losses, name.last_read) = (None, 0, None);
         state.clients[at].call = Some(Call(Arc::new(round), change.map(Arc::new)));
     }
 
     fn answered(&self, state: &mut State, at: usize, answer: &Answer) {
         let name = name(state, at);
-        (name.overtaken_at, name.last_read) = (None, None);
+        (name.overtaken_at, name.losses, name.last_read) = (None, 0, None);
         let client = &mut state.clients[at];
         match answer {
             Answer::Attempt(Attempt::Granted(grant)) => self.hold(state, at, grant.token),

@@ -48,7 +48,8 @@ impl Register {
         let first_line = state.cell.as_ref().map(|it| it.value.write);
         let clocks = [0, 1].map(|at| self.clock(state, at));
         for (at, client) in state.clients.iter_mut().enumerate() {
-            (client.name.overtaken_at, client.name.last_read) = (None, None);
+            let name = &mut client.name;
+            (name.overtaken_at, name.losses, name.last_read) = (None, 0, None);
             // No version ever comes back. A claim expects none, and may win until its deadline.
             let deadline = client.name.claim_deadline;
             let may_win = |late: &Arc<Change>| match &**late {

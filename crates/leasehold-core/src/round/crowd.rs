@@ -2,7 +2,7 @@
 //!
 //! Such waiters will probably leave again, and each join and cut can defeat the renewal of a holder
 //! that knows no edits. Cuts keep that queue too short for [shedding](super::shedding) to begin. A
-//! process belongs to a crowd if it has lately withdrawn a waiter, and its last write was overtaken.
+//! process belongs to a crowd if it has lately withdrawn a waiter, and keeps losing its writes.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,8 +10,11 @@ use core::time::Duration;
 use super::{Command, Draft, pacing::CHURN, shedding::join_of};
 use crate::{Instant, entry::Waiter};
 
-/// A waiter that stays out looks again after half of its time, within these bounds.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
+/// So many lost writes in a row show a crowd. A few workers that happen to meet lose fewer.
+pub(super) const LOSSES: u8 = 3;
+
+/// A waiter that stays out looks again after half of its time, and after this at the latest.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The indexes of the `commands` that `draft` adds to the queue and that must stay out of it, each
 /// with the time until it should look again. `queue_now` is `now` on the clock of `draft`.
@@ -21,7 +24,8 @@ pub(super) fn shed<V>(
     queue_now: Instant,
     now: Instant,
 ) -> Vec<(usize, Duration)> {
-    let ages = draft.entry.members.iter().map(|it| queue_now - it.granted);
+    let holders = draft.entry.members.iter().filter(|it| !it.kept);
+    let ages = holders.map(|it| queue_now - it.granted);
     // A longer wait outlasts the churn, so it would only join late.
     let short = ages.min().unwrap_or_default().min(CHURN);
     let was_queued = |it: &&Waiter| draft.before.queue.iter().any(|old| old.owner == it.owner);
@@ -32,7 +36,7 @@ pub(super) fn shed<V>(
         // Somebody must be there to take the lock over.
         let has_rival = (queued.iter()).any(|it| it.owner.client() != waiter.owner.client());
         let left = give_up - now;
-        (has_rival && left < short).then(|| (index, (left / 2).clamp(PAUSE.0, PAUSE.1)))
+        (has_rival && left < short).then(|| (index, (left / 2).min(LONGEST_PAUSE)))
     };
     joining.into_iter().filter_map(stays_out).collect()
 }

@@ -53,7 +53,7 @@ impl<V: Clone + PartialEq> Round<V> {
     pub fn edited(&mut self, name: &mut NameState<V>, known: Option<Known<V>>) -> Step<V> {
         self.edits.answered(name, true);
         self.edits.made += 1;
-        (name.overtaken_at, self.has_retried) = (None, false);
+        (name.overtaken_at, name.losses, self.has_retried) = (None, 0, false);
         match known {
             Some(known) => self.take(known, Source::Store),
             None => self.read_at(None),

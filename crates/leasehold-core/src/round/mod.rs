@@ -208,6 +208,7 @@ impl<V: Clone + PartialEq> Round<V> {
         let has_raced = self.has_retried || self.retries.pauses > 0;
         if has_raced && self.lost_version.as_ref() != Some(&known.version) {
             state.overtaken_at = Some(conditions.now);
+            state.losses = (state.losses + 1).min(crowd::LOSSES);
         }
         let last_token = known.value.last_token;
         let (stored, now) = (may_edit.then(|| known.clone()), clocks.now);

@@ -22,6 +22,8 @@ pub struct NameState<V> {
     pub append_deadline: Instant,
     /// When a retry last found another's write, unless a write has succeeded since.
     pub overtaken_at: Option<Instant>,
+    /// How often that has happened, up to the count that shows a crowd.
+    pub losses: u8,
     pub last_read: Option<LastRead>,
     pub holds: Holds,
     pacing: QueuePacing,
@@ -35,6 +37,7 @@ impl<V> Default for NameState<V> {
             claim_deadline: None,
             append_deadline: Instant::ORIGIN,
             overtaken_at: None,
+            losses: 0,
             last_read: None,
             holds: Holds::default(),
             pacing: QueuePacing::default(),
@@ -71,7 +74,7 @@ impl<V: Clone + PartialEq> NameState<V> {
         // Only a draft tells who would have to queue, and behind whom.
         let is_shedding = self.is_shedding(conditions.now);
         let is_in_crowd = conditions.can_edit
-            && self.overtaken_at.is_some()
+            && self.losses == crowd::LOSSES
             && self.pacing.has_churn(conditions.now);
         let spare = (is_shedding || is_in_crowd).then(|| (known.clone(), clocks.clone()));
         let is_fresh = known.age.is_some();
@@ -84,9 +87,7 @@ impl<V: Clone + PartialEq> NameState<V> {
             if is_in_crowd {
                 shed = crowd::shed(&draft, &commands, now, conditions.now);
             }
-            if !shed.is_empty() {
-                self.pacing.note_churn(conditions.now);
-            } else if is_shedding {
+            if shed.is_empty() && is_shedding {
                 shed = self.shedding.shed(&draft, &commands, now, conditions);
             }
             for &(index, _) in &shed {
@@ -152,7 +153,7 @@ impl<V: Clone + PartialEq> NameState<V> {
 
     /// The store has written `draft`. With `forget`, the value's age will tell its expiry again.
     pub fn wrote(&mut self, draft: &Draft<V>, version: Option<V>, forget: bool) {
-        self.overtaken_at = None;
+        (self.overtaken_at, self.losses) = (None, 0);
         match forget {
             true => self.cache = NameCache::default(),
             false => self.cache.wrote(draft, version),

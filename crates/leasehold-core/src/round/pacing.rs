@@ -107,11 +107,6 @@ impl QueuePacing {
         self.withdrawn_at.is_some_and(|it| now - it < CHURN)
     }
 
-    /// A waiter has left the queue, or has stayed out in place of that.
-    pub(super) const fn note_churn(&mut self, now: Instant) {
-        self.withdrawn_at = Some(now);
-    }
-
     /// Spreads heartbeats, and returns the attempts that must not join the queue yet.
     fn pace(
         &mut self,
@@ -175,7 +170,7 @@ impl QueuePacing {
         self.ttls = (stored.members.iter().filter(|it| !it.kept).map(ttl)).collect();
         let withdraws = |it: &Command| matches!(it, Command::Release(it, _) if !holds(stored, it));
         if commands.iter().any(withdraws) {
-            self.note_churn(now);
+            self.withdrawn_at = Some(now);
         }
     }
 

@@ -184,6 +184,20 @@ async fn a_crowd_of_short_waits_delays_no_renewal_and_no_long_wait() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_few_workers_that_retry_short_waits_stay_in_the_queue() {
+    let sql = server(None);
+    let other = sql.client(99);
+    let _guard = other.lock("x").acquire().await.unwrap();
+    sleep(2 * SECOND).await;
+    let _workers = Crowd::new(clients(&sql, 3), Duration::ZERO, SECOND).await;
+    let mut waiting = 0;
+    for _ in 0..500 {
+        waiting += other.inspect("x").await.unwrap().waiting();
+    }
+    assert!(waiting > 1250, "{waiting}");
+}
+
 /// Each call is that of a new process, as when a script retries `leasehold run --wait`.
 #[tokio::test(start_paused = true)]
 #[ignore = "deep: many calls"]
