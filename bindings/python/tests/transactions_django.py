@@ -111,6 +111,7 @@ class Keeping(Django):
             statements["WITH a AS (SELECT 1)\n-- why\nUPDATE accounts SET balance = 2"] = 1
             statements["TRUNCATE accounts"] = 1
             statements["EXPLAIN (COSTS, ANALYZE) CREATE TEMP TABLE copy AS SELECT 1"] = 1
+            statements["EXPLAIN /* why */ ANALYZE UPDATE accounts SET balance = 2"] = 1
             statements["RESET search_path"] = 0
             statements["RESET search_path; TRUNCATE accounts"] = 1
         else:
@@ -118,6 +119,7 @@ class Keeping(Django):
             statements["DESC accounts"] = 0
             if connections["mysql"].mysql_is_mariadb:
                 statements["SET STATEMENT sql_mode='' FOR UPDATE accounts SET balance = 3"] = 1
+                statements["SET STATEMENT sql_mode='' FOR SELECT 1 FROM accounts"] = 0
             statements["# why\nSELECT 1"] = 0
             statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1
         for sql, keeps in statements.items():
