@@ -182,7 +182,9 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let lock = lock.with_label("doctor");
     let begun = clock.now();
     let first = lock.acquire().await.map_err(|error| match error.kind() {
-        kind if kind.is_busy() => ACQUIRE.unknown(error.to_string()),
+        kind if kind.is_busy() || client.driver().shared.grace_end() > clock.now() => {
+            ACQUIRE.unknown(error.to_string())
+        }
         _ => broken(ACQUIRE, &error),
     })?;
     let token = first.fencing_token();

@@ -94,6 +94,14 @@ fn the_grace_period_of_a_new_redis_is_no_latency() {
 }
 
 #[test]
+fn a_grace_period_that_outlasts_the_trial_is_no_danger() {
+    let server = redis(&[]);
+    server.cli(&["SCRIPT", "FLUSH"]);
+    let said = Store::at(&format!("{}?grace=20s", server.url())).ask(["doctor", "--json"]);
+    assert_eq!(complaints(&said), [""; 0]);
+}
+
+#[test]
 fn each_fault_of_a_redis_is_found_with_its_fix() {
     let evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-ttl"];
     for (settings, topic, fix) in [
