@@ -120,6 +120,7 @@ class Keeping(Django):
             if connections["mysql"].mysql_is_mariadb:
                 statements["SET STATEMENT sql_mode='' FOR UPDATE accounts SET balance = 3"] = 1
                 statements["SET STATEMENT sql_mode='' FOR SELECT 1 FROM accounts"] = 0
+                statements["SET STATEMENT sql_mode='' FOR/* why */DELETE FROM accounts"] = 1
             statements["# why\nSELECT 1"] = 0
             statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1
         for sql, keeps in statements.items():

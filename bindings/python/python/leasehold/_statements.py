@@ -29,7 +29,7 @@ _INNER_WRITE = re.compile(
     rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s"
     # PostgreSQL's EXPLAIN ANALYZE and MariaDB's SET STATEMENT execute another statement.
     rf"|\bEXPLAIN(?:\s|{_COMMENT})*+(?:\([^()]*)?\bANALY[SZ]E\b"
-    r"|\bSET\s+STATEMENT\s(?>.*?\bFOR\s+)(?!SELECT\b)"
+    r"|\bSET\s+STATEMENT\s(?![\w\s=,.']*?\bFOR\s+SELECT\b)"
 )
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
