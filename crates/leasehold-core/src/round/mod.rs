@@ -208,7 +208,6 @@ impl<V: Clone + PartialEq> Round<V> {
         let has_raced = self.has_retried || self.retries.pauses > 0;
         if has_raced && self.lost_version.as_ref() != Some(&known.version) {
             state.overtaken_at = Some(conditions.now);
-            state.losses = (state.losses + 1).min(crowd::LOSSES);
         }
         let last_token = known.value.last_token;
         let (stored, now) = (may_edit.then(|| known.clone()), clocks.now);
@@ -257,12 +256,12 @@ impl<V: Clone + PartialEq> Round<V> {
         self.edits.answered(name, false);
         let is_again = self.lost_version.as_ref() == Some(&seen);
         self.edits.refusals = u8::from(may_commit) * (1 + u8::from(is_again));
-        let cache = &mut self.copy.as_mut().unwrap_or(name).cache;
-
-        cache.lost(seen.clone(), may_commit);
+        let state = self.copy.as_mut().unwrap_or(name);
+        state.cache.lost(seen.clone(), may_commit);
         self.lost_version = Some(seen);
         // An outdated memory or hint is no sign of a race.
         let is_race = self.source == Source::Store;
+        state.losses = (state.losses + u8::from(is_race)).min(crowd::LOSSES);
         match winner {
             None if !is_race => return self.read_at(None),
             // One retry needs no read. After a pause, the value would be outdated.

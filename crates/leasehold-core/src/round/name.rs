@@ -22,7 +22,7 @@ pub struct NameState<V> {
     pub append_deadline: Instant,
     /// When a retry last found another's write, unless a write has succeeded since.
     pub overtaken_at: Option<Instant>,
-    /// How often that has happened, up to the count that shows a crowd.
+    /// How many races it has lost in a row, up to the count that shows a crowd.
     pub losses: u8,
     pub last_read: Option<LastRead>,
     pub holds: Holds,
