@@ -49,6 +49,8 @@ pub struct Table {
     recent: RecentKeys,
     /// The server has refused `PREPARE` or a user variable. Each refusal costs a connection.
     lacks_prepare: AtomicBool,
+    /// It has accepted them.
+    has_variables: AtomicBool,
     /// The last name that was read for an acquire had a holder or a waiter.
     was_held: AtomicBool,
 }
@@ -85,6 +87,7 @@ impl Table {
             epoch: Epoch::default(),
             recent: RecentKeys::default(),
             lacks_prepare: AtomicBool::new(false),
+            has_variables: AtomicBool::new(false),
             was_held: AtomicBool::new(false),
         }
     }
@@ -166,7 +169,7 @@ impl Table {
                 }
                 // TiDB parses the whole request first, and has no `SELECT ... INTO @variable`.
                 Err(error) if error.is_unsupported() => self.lacks_prepare.store(true, Relaxed),
-                found => return found,
+                found => return found.inspect(|_| self.has_variables.store(true, Relaxed)),
             }
         }
         if let Some(found) = self.select(cx, key, true, None).await? {
@@ -225,7 +228,7 @@ impl Table {
         // An `UPDATE` waits for the row even if its version is long gone, and InnoDB slows to a crawl
         // when a crowd waits for one row. So a join first looks at the version, which takes no lock.
         let is_join = swap.is_some_and(|it| it.opens && it.change.notifications.is_empty());
-        let look = (is_join && !self.lacks_prepare.load(Relaxed)).then(|| {
+        let look = (is_join && self.has_variables.load(Relaxed)).then(|| {
             let key = literal(changes[0].key);
             format!("SELECT MAX(version) INTO {SEEN} FROM leasehold_locks WHERE name = {key}")
         });
