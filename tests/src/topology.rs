@@ -31,7 +31,7 @@ macro_rules! patient {
     };
 }
 
-/// [`backend::connect`] with the timeouts of a [`patient()`] client, which does not pass its own
+/// Connects with the timeouts of a [`patient()`] client, which does not pass its own
 /// to a backend that it is given.
 ///
 /// # Errors
