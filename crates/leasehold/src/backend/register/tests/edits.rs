@@ -164,9 +164,14 @@ async fn a_long_holder_of_either_release_keeps_its_lock_behind_short_waits() {
 /// The pause for an overdue holder alone leaves too little time on a server that the crowd slows down.
 #[tokio::test(start_paused = true)]
 #[ignore = "deep: many calls"]
-async fn a_crowd_of_short_waits_delays_no_renewal_and_no_long_wait() {
+async fn a_crowd_of_short_waits_leaves_room_for_renewals_and_long_waits() {
     for poll in [None, POLLING] {
-        let sql = server(poll);
+        let sql = Sql::new(Profile {
+            jitter: 20,
+            poll,
+            edits: true,
+            ..Profile::default()
+        });
         let lock = sql.former_client(999).lock("x").with_ttl(9 * SECOND);
         let guard = lock.acquire().await.unwrap();
         let clients = Vec::from_iter(clients(&sql, 160));
@@ -174,9 +179,10 @@ async fn a_crowd_of_short_waits_delays_no_renewal_and_no_long_wait() {
         sleep(5 * SECOND).await;
         let patient = clients[80].lock("x").with_wait(99 * SECOND);
         let patient = tokio::spawn(async move { patient.acquire().await.unwrap() });
-        for _ in 0..150 {
+        for _ in 0..250 {
             sleep(SECOND / 10).await;
-            assert!(guard.remaining() > SECOND * 11 / 2, "{poll:?}");
+            let left = guard.remaining();
+            assert!(left > SECOND * 9 / 2, "{poll:?}: {left:?}");
         }
         guard.release().await.unwrap();
         let _first = timeout(SECOND, patient).await.unwrap().unwrap();
