@@ -149,7 +149,7 @@ async fn a_rolling_restart_under_load_costs_no_lock() {
             guards.push(Arc::new(lock.acquire().await.unwrap()));
         }
         // Waiters vote on the node that lacks a lease, and contenders split the votes.
-        let waiting = client.lock("0").with_ttl(ttl);
+        let waiting = client.lock("0").with_ttl(ttl).with_wait(Duration::MAX);
         let holder = Arc::downgrade(&guards[0]);
         load.spawn(async move {
             let rival = waiting.acquire().await;
