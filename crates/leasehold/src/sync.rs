@@ -19,7 +19,7 @@ impl<T> Mutex<T> {
     }
 
     /// Returns `None` if another thread holds the mutex.
-    #[cfg(feature = "file")]
+    #[cfg(all(feature = "file", unix))]
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {
             Ok(guard) => Some(guard),
