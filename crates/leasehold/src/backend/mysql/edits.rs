@@ -4,12 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::Instant;
 
-use super::{
-    schema,
-    server::Server,
-    statement::literal,
-    table::{Table, query},
-};
+use super::{rows::query, schema, server::Server, statement::literal, table::Table};
 use crate::backend::{
     CallContext, ClientId, Failure,
     register::{Edit, Edited, Register, with_token},

@@ -42,11 +42,13 @@ mod notifications;
 mod pool;
 mod recent;
 mod replication;
+mod rows;
 mod schema;
 mod semi_sync;
 mod server;
 mod session;
 mod statement;
+mod sweep;
 mod table;
 
 /// Locks in a MySQL or MariaDB database.

@@ -7,34 +7,33 @@
 //! server. Its fencing token was chosen before the failover, and a lost commit may have passed it.
 //! The client applies the salt: in a statement, a replica would evaluate it differently.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use leasehold_core::{Instant, register::GracePeriod};
 
 use super::{
-    epoch::{self, Epoch, Memory, Standing},
+    epoch::{Epoch, Memory, Standing},
     failure::Error,
     health,
     link::{Link, Reads, Reply},
     notifications::Notifications,
     recent::RecentKeys,
-    replication, schema,
+    replication,
+    rows::{found, insert_empty, insert_if_missing, page, query, update},
+    schema,
     server::Server,
-    statement::{Row, binary, literal},
+    statement::literal,
 };
 use crate::{
     backend::{
         CallContext, ClientId, Cursor, Failure, Finding,
-        common::{skew, sql},
+        common::skew,
         register::{
-            Change, Edit, Edited, Failover, Found, Listener, Properties, Register, SWEEP_STEP,
-            ScannedKeys, Swap, Swapped, SweepRange, Written,
+            Change, Edit, Edited, Failover, Found, Listener, Properties, Register, ScannedKeys,
+            Swap, Swapped, SweepRange, Written,
         },
     },
     error::ErrorKind,
@@ -59,22 +58,6 @@ const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP
 
 /// The version that a join has looked at.
 const SEEN: &str = "@leasehold_version";
-
-/// The columns that [`found`] reads.
-const VALUE: &str =
-    "it.version, it.entry, TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6))";
-
-/// Whether a row's first holder or waiter seems to have expired. It is only a filter, which spares
-/// the client reading every long minimum hold.
-const SEEMS_OVER: &str = "NOT is_free AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE \
-    AND TIMESTAMPDIFF(MICROSECOND, written, UTC_TIMESTAMP(6)) > SUBSTRING_INDEX(SUBSTRING_INDEX(\
-    SUBSTRING_INDEX(SUBSTRING_INDEX(entry, '\n', 2), '\n', -1), ' ', 5), ' ', -1) + 0";
-
-const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
-    AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed'";
-
-/// How many free rows one statement deletes. It takes three round trips and two commits.
-const PURGE_BATCH: usize = 256;
 
 /// How often a read is repeated because the epoch had to advance.
 const ADVANCES: u32 = 8;
@@ -158,10 +141,8 @@ impl Table {
         if !self.lacks_prepare.load(Relaxed)
             && self.recent.insert(key, self.link.config().clock.now())
         {
-            match self
-                .select(cx, key, true, Some(self.insert_if_missing(key)))
-                .await
-            {
+            let insert = insert_if_missing(key, self.new_version());
+            match self.select(cx, key, true, Some(insert)).await {
                 // It failed before `EXECUTE`, as at the limit of `max_prepared_stmt_count`.
                 Err(error) if error.number.is_some() && matches!(error.completed, 1 | 2) => {
                     let is_lasting = error.completed == 2 || error.is_unsupported();
@@ -175,35 +156,9 @@ impl Table {
         if let Some(found) = self.select(cx, key, true, None).await? {
             return Ok(Some(found));
         }
-        self.link.execute(cx, &self.insert_empty(key)).await?;
+        let insert = insert_empty(key, self.new_version());
+        self.link.execute(cx, &insert).await?;
         self.select(cx, key, true, None).await
-    }
-
-    /// Statements that insert an empty row, unless there is one or a restore has yet to fill the
-    /// table. That row grants nothing, so the epoch can be judged afterwards.
-    ///
-    /// An `INSERT` that changes nothing would still lock the row, and with MariaDB's default binary
-    /// log format wait for the disk and for replicas.
-    fn insert_if_missing(&self, key: &str) -> String {
-        format!(
-            "SELECT IF(EXISTS ({}) AND NOT EXISTS (SELECT 1 FROM leasehold_locks WHERE name = {}), \
-             {}, 'DO 0') INTO @leasehold; \
-             PREPARE leasehold FROM @leasehold; EXECUTE leasehold; DEALLOCATE PREPARE leasehold",
-            schema::HAS_REMOVED,
-            literal(key),
-            binary(self.insert_empty(key).as_bytes())
-        )
-    }
-
-    /// `INSERT IGNORE` would also hide errors, such as a truncated name.
-    fn insert_empty(&self, key: &str) -> String {
-        format!(
-            "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
-             VALUES ({}, {}, UTC_TIMESTAMP(6), 0, TRUE, '') \
-             ON DUPLICATE KEY UPDATE version = version",
-            literal(key),
-            self.new_version()
-        )
     }
 
     /// Makes all `changes` or none. If they are a `swap` that loses, it may return the row.
@@ -281,41 +236,6 @@ impl Table {
             return None;
         };
         found(row, 5, floor, server).ok()?
-    }
-
-    /// Deletes the rows of names that have been free for a while. It holds no row lock between
-    /// statements, and a row that was written meanwhile stays.
-    async fn sweep(&self, cx: &CallContext) -> Result<(), Error> {
-        let select = format!("{UNUSED} LIMIT {PURGE_BATCH}");
-        loop {
-            let mut greatest = 0;
-            let mut unchanged = Vec::new();
-            for row in self.link.query(cx, &select).await?.rows {
-                let name = row.bytes(0).unwrap_or_default();
-                let version = row.get::<i64>(1)?;
-                unchanged.push(format!("name = {} AND version = {version}", binary(name)));
-                greatest = row.get::<i64>(2)?.max(greatest);
-            }
-            if unchanged.is_empty() {
-                return Ok(());
-            }
-            self.link
-                .execute(cx, &schema::raise_removed(greatest))
-                .await?;
-            // Otherwise it would go on deleting rows one by one, as they come of age.
-            let is_last = unchanged.len() < PURGE_BATCH;
-            let unchanged = unchanged.join(" OR ");
-            let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
-            if !self.link.commit(cx, |_| vec![delete.clone()]).await? || is_last {
-                return Ok(());
-            }
-        }
-    }
-
-    async fn names(&self, cx: &CallContext, select: &str) -> Result<Vec<String>, Failure> {
-        let reply = schema::with_tables(cx, &self.link, || self.link.query(cx, select)).await?;
-        let names = reply.rows.iter().filter_map(|it| it.text(0));
-        Ok(names.map(Into::into).collect())
     }
 }
 
@@ -417,15 +337,7 @@ impl Register for Table {
         cx: &CallContext,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
-        let (remaining, order) = sql::sweep_clauses(range, |it| binary(it.as_bytes()));
-        let rows = format!("SELECT name FROM leasehold_locks WHERE {remaining}");
-        let last = format!("{rows} {order} LIMIT {}, 1", SWEEP_STEP - 1);
-        let last = self.names(cx, &last).await?.pop();
-        let up_to = if range.is_descending { ">=" } else { "<=" };
-        let bound = |last: &String| format!("AND name {up_to} {}", binary(last.as_bytes()));
-        let bound = last.as_ref().map(bound).unwrap_or_default();
-        let over = format!("{rows} {bound} AND ({SEEMS_OVER}) IS TRUE LIMIT {SWEEP_STEP}");
-        Ok((self.names(cx, &over).await?, last))
+        self.find_stale(cx, range).await
     }
 
     async fn diagnose(&self, cx: &CallContext) -> Result<Vec<Finding>, Failure> {
@@ -441,67 +353,4 @@ impl Register for Table {
         self.link.report_to(&listener);
         self.notifications.listen(client, listener, &self.link);
     }
-}
-
-/// The query for the row of `key` and the epoch; with `identifies`, also for the table's identity.
-/// A row whose entry begins with the line `unless` is left out.
-pub(super) fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
-    let created = if identifies { epoch::CREATED } else { "NULL" };
-    let differs = |line: &str| {
-        format!(
-            " AND LEFT(it.entry, {}) <> {}",
-            line.len(),
-            binary(line.as_bytes())
-        )
-    };
-    format!(
-        "SELECT {}, {VALUE}, it.is_free, ({created}) \
-         FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}{}",
-        epoch::COLUMNS,
-        epoch::FROM,
-        literal(key),
-        unless.map(differs).unwrap_or_default(),
-    )
-}
-
-/// The query for the next rows that are in use and whose names begin with `prefix`.
-fn page(prefix: &str, after: Option<&str>) -> String {
-    let length = prefix.len();
-    let prefix = binary(prefix.as_bytes());
-    let after = binary(after.unwrap_or("").as_bytes());
-    format!(
-        "SELECT name, {VALUE} FROM leasehold_locks AS it WHERE NOT is_free AND name > {after} \
-         AND name >= {prefix} AND LEFT(name, {length}) = {prefix} ORDER BY name LIMIT 256"
-    )
-}
-
-/// The [`VALUE`] that begins at `column`.
-fn found(
-    row: &Row,
-    column: usize,
-    floor: u64,
-    server: &Server,
-) -> Result<Option<Found<i64>>, Error> {
-    if row.bytes(column).is_none() {
-        return Ok(None);
-    }
-    // A clock that was set back gives less than nothing.
-    let age = |micros: i64| Duration::from_micros(micros.try_into().unwrap_or(0));
-    Ok(Some(Found {
-        version: row.get::<i64>(column)? ^ server.salt,
-        text: row.get(column + 1)?,
-        age: row.get(column + 2).ok().map(age),
-        floor,
-    }))
-}
-
-fn update(change: &Change<'_, i64>, seen: i64, version: i64) -> String {
-    format!(
-        "UPDATE leasehold_locks SET version = {version}, written = UTC_TIMESTAMP(6), token = {}, \
-         is_free = {}, entry = {} WHERE name = {} AND version = {seen}",
-        change.last_token,
-        change.is_free,
-        literal(change.text),
-        literal(change.key)
-    )
 }
