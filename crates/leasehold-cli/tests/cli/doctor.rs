@@ -86,19 +86,14 @@ fn good_stores_have_no_complaint() {
 }
 
 #[test]
-fn the_grace_period_of_a_new_redis_is_no_latency() {
-    let server = redis(&[]);
-    server.cli(&["SCRIPT", "FLUSH"]);
-    let said = Store::at(&format!("{}?grace=6s", server.url())).ask(["doctor", "--json"]);
-    assert_eq!(complaints(&said), [""; 0]);
-}
-
-#[test]
-fn a_grace_period_that_outlasts_the_trial_is_no_danger() {
-    let server = redis(&[]);
-    server.cli(&["SCRIPT", "FLUSH"]);
-    let said = Store::at(&format!("{}?grace=20s", server.url())).ask(["doctor", "--json"]);
-    assert_eq!(complaints(&said), [""; 0]);
+fn the_grace_period_of_a_new_redis_is_no_latency_and_no_danger() {
+    // The longer one outlasts the trial lock's wait.
+    for grace in ["6s", "20s"] {
+        let server = redis(&[]);
+        server.cli(&["SCRIPT", "FLUSH"]);
+        let said = Store::at(&format!("{}?grace={grace}", server.url())).ask(["doctor", "--json"]);
+        assert_eq!(complaints(&said), [""; 0], "{grace}");
+    }
 }
 
 #[test]
