@@ -112,15 +112,19 @@ class Keeping(Django):
             statements["TRUNCATE accounts"] = 1
             statements["EXPLAIN (COSTS, ANALYZE) CREATE TEMP TABLE copy AS SELECT 1"] = 1
             statements["EXPLAIN /* why */ ANALYZE UPDATE accounts SET balance = 2"] = 1
+            statements["EXPLAIN (/* (why) */ ANALYZE) CREATE TEMP TABLE plan AS SELECT 1"] = 1
+            statements["SELECT * INTO TEMP TABLE backup FROM accounts"] = 1
             statements["RESET search_path"] = 0
             statements["RESET search_path; TRUNCATE accounts"] = 1
         else:
             statements[f"USE {connections['mysql'].settings_dict['NAME']}"] = 0
             statements["DESC accounts"] = 0
+            statements["SELECT COUNT(*) INTO  @rows FROM accounts"] = 0
             if connections["mysql"].mysql_is_mariadb:
                 statements["SET STATEMENT sql_mode='' FOR UPDATE accounts SET balance = 3"] = 1
                 statements["SET STATEMENT sql_mode='' FOR SELECT 1 FROM accounts"] = 0
                 statements["SET STATEMENT sql_mode='' FOR/* why */DELETE FROM accounts"] = 1
+                statements["SET /* why */ STATEMENT sql_mode='' FOR DELETE FROM accounts"] = 1
             statements["# why\nSELECT 1"] = 0
             statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1
         for sql, keeps in statements.items():

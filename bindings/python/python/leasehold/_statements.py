@@ -16,6 +16,7 @@ class Kind(Enum):
 
 
 _COMMENT = r"/\*.*?\*/|(?:--|#)[^\n]*"
+_GAP = rf"(?:\s|{_COMMENT})*+"
 _FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_COMMENT})*+(\w*)")
 _READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DESC DECLARE FETCH CLOSE LOCK SET RESET
     USE PRAGMA BEGIN START RELEASE COMMIT"""
@@ -25,11 +26,13 @@ _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
 }
 _INNER_WRITE = re.compile(
     # This is in a common table expression, after one, or a further statement, and no function.
-    rf"(?is)[();](?:\s|{_COMMENT})*+(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
-    rf"|;(?:\s|{_COMMENT})*+(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s"
+    rf"(?is)[();]{_GAP}(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
+    rf"|;{_GAP}(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s"
+    # PostgreSQL's SELECT INTO fills a new table, while MySQL's sets a variable.
+    r"|\bINTO\s++(?!@)"
     # PostgreSQL's EXPLAIN ANALYZE and MariaDB's SET STATEMENT execute another statement.
-    rf"|\bEXPLAIN(?:\s|{_COMMENT})*+(?:\([^()]*)?\bANALY[SZ]E\b"
-    r"|\bSET\s+STATEMENT\s(?![\w\s=,.']*?\bFOR\s+SELECT\b)"
+    rf"|\bEXPLAIN{_GAP}(?:\((?:{_COMMENT}|(?!ANALY)[^()])*+)?\bANALY[SZ]E\b"
+    rf"|\bSET\b{_GAP}STATEMENT\s(?![\w\s=,.']*?\bFOR\s+SELECT\b)"
 )
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
