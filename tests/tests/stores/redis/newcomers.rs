@@ -7,6 +7,7 @@ use std::{thread, time::Duration};
 
 use leasehold_testkit::{
     checker::{Check, Violation},
+    history::{Record, What},
     servers::{Data, RedisCluster, RedisServer, SentinelSet},
     sim::dice::Dice,
 };
@@ -59,11 +60,34 @@ fn flush_scripts(server: &RedisServer) {
     server.cli(&["SCRIPT", "FLUSH"]);
 }
 
-fn check(mut actors: Actors) {
+/// Counts the holds that began on a short lease as one of the long `outages` did, and could never
+/// extend it. The manual names this exception too.
+fn interrupted_hand_offs(history: &[Record], outages: &[u64]) -> usize {
+    const SECOND: u64 = 1_000_000_000;
+    let is_interrupted = |grant: &&Record| {
+        let What::Granted { deadline, .. } = grant.what else {
+            return false;
+        };
+        let is_late_release = |it: &Record| {
+            (&it.process, it.op) == (&grant.process, grant.op)
+                && it.what == What::Release { deadline }
+                && it.at >= deadline
+        };
+        deadline <= grant.at + 9 * SECOND
+            && outages.iter().any(|it| it.abs_diff(grant.at) < SECOND)
+            && history.iter().any(is_late_release)
+    };
+    history.iter().filter(is_interrupted).count()
+}
+
+/// `outages` has the start of each outage that outlasts a short lease.
+fn check(mut actors: Actors, outages: &[u64]) {
     let errors = actors.stop().iter();
     let losses = Vec::from_iter(errors.filter(|it| it.starts_with("error Lost")).cloned());
-    check_history_except(actors, is_restored_phase);
-    assert!(losses.is_empty(), "{losses:#?}");
+    let history = check_history_except(actors, is_restored_phase);
+    let accepted = interrupted_hand_offs(&history, outages);
+    // A multi-lock has one loss, but a grant for each name.
+    assert!(losses.len() <= accepted, "{losses:#?}");
 }
 
 /// The server keeps only what `SAVE` has written, and its user has these `permissions`.
@@ -88,7 +112,7 @@ fn crash_thirty_times(permissions: &[&str], data: Data) {
         server.start_again(data);
         progress(&mut actors, 8);
     }
-    check(actors);
+    check(actors, &[]);
 }
 
 #[test]
@@ -112,15 +136,17 @@ fn no_holder_is_stopped_or_joined_without_info() {
 /// `fail_over` kills the primary, and returns when the deployment is whole again.
 fn fail_over_ten_times(url: &str, mut fail_over: impl FnMut() + Send) {
     let mut actors = Actors::start_with(ACTOR, url, LONG_HOLDERS, Dice::new(now()));
+    let mut outages = Vec::new();
     for _ in 0..10 {
         progress(&mut actors, 2);
+        outages.push(now());
         thread::scope(|scope| {
             scope.spawn(&mut fail_over);
             thread::sleep(OUTAGE);
             actors.add(NEWCOMER);
         });
     }
-    check(actors);
+    check(actors, &outages);
 }
 
 #[test]

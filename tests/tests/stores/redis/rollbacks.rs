@@ -4,7 +4,7 @@ use std::path::Path;
 
 use leasehold_testkit::{
     checker::{Check, Violation},
-    history::What,
+    history::{Record, What},
     servers::Data,
     sim::dice::Dice,
 };
@@ -29,7 +29,10 @@ pub(crate) fn check_history(actors: Actors) {
     check_history_except(actors, |_| false);
 }
 
-pub(super) fn check_history_except(mut actors: Actors, is_accepted: fn(&Violation) -> bool) {
+pub(super) fn check_history_except(
+    mut actors: Actors,
+    is_accepted: fn(&Violation) -> bool,
+) -> Vec<Record> {
     // A task with timed holds learns of a loss from its release.
     let errors = actors.stop();
     let is_loss = |it: &&String| it.starts_with("error Lost");
@@ -47,6 +50,7 @@ pub(super) fn check_history_except(mut actors: Actors, is_accepted: fn(&Violatio
         eprintln!("accepted: {}", accepted.seen);
     }
     assert_none(&violations, &history, Path::new(HISTORIES));
+    history
 }
 
 fn crash(times: usize, saves: bool, data: Data) {
