@@ -102,6 +102,7 @@ class Keeping(Django):
         statements = {
             "WITH a AS (SELECT 1) SELECT REPLACE('update', 'a', 'b') FROM accounts FOR UPDATE": 0,
             "SELECT upper(replace ('a', 'b', 'c'))": 0,
+            "SELECT /* put into a report */ 'paid into savings'": 0,
             " (SELECT 1) UNION (SELECT 2)": 0,
             "/* why */ -- and how\n update accounts SET balance = 1": 1,
         }
@@ -124,6 +125,10 @@ class Keeping(Django):
                 statements["SET STATEMENT sql_mode='' FOR UPDATE accounts SET balance = 3"] = 1
                 statements["SET STATEMENT sql_mode='' FOR SELECT 1 FROM accounts"] = 0
                 statements["SET STATEMENT sql_mode='' FOR/* why */DELETE FROM accounts"] = 1
+                statements["SET STATEMENT time_zone='+00:00' FOR SELECT 1"] = 0
+                statements[
+                    "SET STATEMENT sql_mode='' FOR DELETE FROM accounts WHERE 'for select' > ''"
+                ] = 1
                 statements["SET /* why */ STATEMENT sql_mode='' FOR DELETE FROM accounts"] = 1
             statements["# why\nSELECT 1"] = 0
             statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1

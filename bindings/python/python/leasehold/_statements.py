@@ -15,37 +15,51 @@ class Kind(Enum):
     """Back to a savepoint."""
 
 
-_COMMENT = r"/\*.*?\*/|(?:--|#)[^\n]*"
-_GAP = rf"(?:\s|{_COMMENT})*+"
-_FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_COMMENT})*+(\w*)")
+_FIRST_WORD = re.compile(r"(?s)(?:[\s(]|/\*.*?\*/|(?:--|#)[^\n]*)*+(\w*)")
 _READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DESC DECLARE FETCH CLOSE LOCK SET RESET
     USE PRAGMA BEGIN START RELEASE COMMIT"""
 _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
     "SAVEPOINT": Kind.SAVEPOINT,
     "ROLLBACK": Kind.ROLLBACK,
 }
-_INNER_WRITE = re.compile(
-    # This is in a common table expression, after one, or a further statement, and no function.
-    rf"(?is)[();]{_GAP}(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s"
-    rf"|;{_GAP}(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s"
-    # PostgreSQL's SELECT INTO fills a new table, while MySQL's sets a variable.
-    r"|\bINTO\s++(?!@)"
-    # PostgreSQL's EXPLAIN ANALYZE and MariaDB's SET STATEMENT execute another statement.
-    rf"|\bEXPLAIN{_GAP}(?:\((?:{_COMMENT}|(?!ANALY)[^()])*+)?\bANALY[SZ]E\b"
-    rf"|\bSET\b{_GAP}STATEMENT\s(?![\w\s=,.']*?\bFOR\s+SELECT\b)"
-)
 _COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
 _DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
 _FROM = re.compile(r"(?i)\bFROM\b")
 _LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
 
 
-def kind_of(sql: str) -> Kind:
+def _inner_write(*, is_mysql: bool) -> re.Pattern[str]:
+    """Finds a write in a statement that begins like a read."""
+    comment = r"/\*.*?\*/|--[^\n]*" + (r"|#[^\n]*" if is_mysql else "")
+    gap = rf"(?:\s|{comment})*+"
+
+    def up_to(keyword: str) -> str:
+        return rf"""(?:{comment}|'[^']*'|"[^"]*"|(?!\b{keyword}\b).)*+{keyword}"""
+
+    patterns = [
+        # This is in a common table expression, after one, or a further statement, and no function.
+        rf"[();]{gap}(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s",
+        rf";{gap}(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s",
+        # This executes the statement that it explains.
+        rf"\bEXPLAIN{gap}(?:\((?:{comment}|(?!ANALY)[^()])*+)?\bANALY[SZ]E\b",
+    ]
+    if is_mysql:
+        patterns.append(rf"\bSET\b{gap}STATEMENT\b(?!{up_to('FOR')}{gap}SELECT\b)")
+    else:
+        # PostgreSQL's SELECT INTO fills a new table.
+        patterns.append(rf"\A{up_to('INTO')}")
+    return re.compile("(?is)" + "|".join(patterns))
+
+
+_INNER_WRITES = {it: _inner_write(is_mysql=it) for it in (False, True)}
+
+
+def kind_of(sql: str, *, is_mysql: bool) -> Kind:
     if sql.startswith("INSERT INTO fences (resource, fence) "):
         return Kind.CLAIM
     word = _FIRST_WORD.match(sql)
     kind = _KINDS.get(word[1].upper() if word else "", Kind.WRITE)
-    return Kind.WRITE if kind is Kind.READ and _INNER_WRITE.search(sql) else kind
+    return Kind.WRITE if kind is Kind.READ and _INNER_WRITES[is_mysql].search(sql) else kind
 
 
 def reads_snapshot(sql: str) -> bool:

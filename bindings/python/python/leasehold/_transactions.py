@@ -67,7 +67,7 @@ class Transaction:
         """Execute a statement under `holds`."""
         sql = statement.sql
         needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
-        kind = kind_of(sql) if needs_kind else None
+        kind = kind_of(sql, is_mysql=statement.is_mysql) if needs_kind else None
         if kind in (Kind.READ, Kind.WRITE):
             self._look_for_hidden_writes(holds)
         if kind is Kind.WRITE:
