@@ -68,14 +68,15 @@ fn interrupted_hand_offs(history: &[Record], outages: &[u64]) -> usize {
         let What::Granted { deadline, .. } = grant.what else {
             return false;
         };
-        let is_late_release = |it: &Record| {
-            (&it.process, it.op) == (&grant.process, grant.op)
-                && it.what == What::Release { deadline }
-                && it.at >= deadline
-        };
-        deadline <= grant.at + 9 * SECOND
-            && outages.iter().any(|it| it.abs_diff(grant.at) < SECOND)
-            && history.iter().any(is_late_release)
+        let is_own = |it: &&Record| (&it.process, it.op) == (&grant.process, grant.op);
+        let mut own = history.iter().filter(is_own);
+        // A multi-lock has a grant for each name, but only one loss.
+        let is_counted =
+            |it: &Record| matches!(&it.what, What::Asked { name, .. } if name != "y{s}");
+        (5 * SECOND..=9 * SECOND).contains(&deadline.saturating_sub(grant.at))
+            && (outages.iter()).any(|it| (it - SECOND / 4..it + SECOND).contains(&grant.at))
+            && own.clone().any(is_counted)
+            && own.any(|it| it.what == What::Release { deadline } && it.at >= deadline)
     };
     history.iter().filter(is_interrupted).count()
 }
@@ -86,8 +87,7 @@ fn check(mut actors: Actors, outages: &[u64]) {
     let losses = Vec::from_iter(errors.filter(|it| it.starts_with("error Lost")).cloned());
     let history = check_history_except(actors, is_restored_phase);
     let accepted = interrupted_hand_offs(&history, outages);
-    // A multi-lock has one loss, but a grant for each name.
-    assert!(losses.len() <= accepted, "{losses:#?}");
+    assert_eq!(losses.len(), accepted, "{losses:#?}");
 }
 
 /// The server keeps only what `SAVE` has written, and its user has these `permissions`.
