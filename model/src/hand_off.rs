@@ -315,7 +315,7 @@ impl Model for HandOff {
             Property::sometimes("a waiter starts early", |_: &Self, state: &State| {
                 state.guard().is_some() && state.requests == 1
             }),
-            Property::sometimes("a guard outlasts 9 s", |_: &Self, state: &State| {
+            Property::sometimes("a guard outlasts its TTL", |_: &Self, state: &State| {
                 let is_extended = |lease: &Lease| lease.deadline() > Instant::ORIGIN.after(TTL);
                 state.guard().is_some_and(is_extended)
             }),

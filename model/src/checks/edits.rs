@@ -81,7 +81,7 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         .collect()
 }
 
-/// Each condition of an edit taken away: found out.
+/// Edits that lack one of these conditions must violate a property.
 pub fn found_broken(effort: Effort) -> Vec<Report> {
     let models = [
         (

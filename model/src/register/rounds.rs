@@ -123,7 +123,10 @@ impl Register {
             }
             Step::Done(answers) => self.answered(state, at, asked.sent, &answers[0]),
             Step::Contended(_) | Step::Locked => self.failed(state, at, asked.sent),
-            step => self.send(state, at, Arc::new(asked), Change::of(step)?, fault?),
+            step => {
+                let change = Change::of(step).expect("every other step writes");
+                self.send(state, at, Arc::new(asked), change, fault?);
+            }
         }
         Some(())
     }

@@ -55,7 +55,7 @@ impl Register {
         };
         let Some(draft) = change.draft() else {
             let cell = state.cell.as_mut()?;
-            // No write has it.
+            // The search has far fewer writes, so none has this version.
             (cell.version, cell.value) = (cell.version + 100, Arc::new(value));
             return Some(Some(cell.version));
         };
