@@ -28,6 +28,12 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     }
 }
 
+/// Takes the lock `name` away from its first holder.
+pub(crate) async fn force_release(client: &Client, name: &str) {
+    let holder = client.inspect(name).await.unwrap().holders.remove(0);
+    assert!(client.force_release(name, &holder.value).await.unwrap());
+}
+
 /// Repeats `attempt` until it succeeds, for [`SOON`] at most.
 pub(crate) async fn retry<T, E: Debug, F>(what: &str, attempt: impl Fn() -> F + Send) -> T
 where

@@ -8,25 +8,16 @@ use leasehold::{
     fence::{self, Error},
 };
 use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, pool::PoolOptions, query_scalar};
-use tokio::{
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::{task::JoinSet, time::timeout};
 
 use super::fixture::{mariadb, postgres, run};
-use crate::common::connect;
+use crate::common::{connect, force_release, until};
 
 /// Far more than any of this takes, and far less than the TTL.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn lock(locks: &Client, name: &str) -> Lock {
     locks.lock(name).with_ttl(10 * PATIENCE).with_wait(PATIENCE)
-}
-
-async fn force_release(locks: &Client, name: &str) {
-    let status = locks.inspect(name).await.unwrap();
-    let owner = status.holders[0].owner().unwrap();
-    locks.force_release(name, owner.as_str()).await.unwrap();
 }
 
 macro_rules! tests {
@@ -297,9 +288,8 @@ fn a_loss_during_the_commit_is_no_failed_transaction() {
             let hold = "BEGIN; SELECT pg_advisory_xact_lock(4711)";
             admin.batch_execute(hold).await.unwrap();
             let lose = async {
-                while admin.query(WAITING, &[]).await.unwrap().is_empty() {
-                    sleep(Duration::from_millis(20)).await;
-                }
+                let is_waiting = async || !admin.query(WAITING, &[]).await.unwrap().is_empty();
+                until("the commit waits", is_waiting).await;
                 force_release(&account.locks, "account_late").await;
                 admin.batch_execute("COMMIT").await.unwrap();
             };

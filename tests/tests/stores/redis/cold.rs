@@ -163,8 +163,10 @@ async fn a_server_that_refuses_to_load_scripts_pauses_once() {
     let server = cold();
     require_redis_7(&server, "to deny a subcommand");
     server.cli(&["ACL", "SETUSER", "app", "-script|load"]);
-    let client = connect(&url(&server, APP, "")).await;
-    drop(client.lock("a").try_acquire().await.unwrap());
+    let url = url(&server, APP, "");
+    assert!(is_paused(&Peer::join(&url).await).await);
+    drop(connect(&url).await.lock("a").try_acquire().await.unwrap());
+    assert!(!is_paused(&Peer::join(&url).await).await);
 }
 
 #[tokio::test]

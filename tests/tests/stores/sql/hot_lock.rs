@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::common::force_release;
 
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(9);
@@ -135,15 +136,10 @@ async fn everybody_gets_through(site: &Site) {
 
         crowd.until_busy().await;
         let stuck = other.lock("x").with_wait(SOON).acquire().await.unwrap();
-        force_release(&clients[0]).await;
+        force_release(&clients[0], "x").await;
         timeout(SOON, stuck.lost()).await.unwrap();
     }
     assert_eq!(crowd.failures.load(SeqCst), 0);
-}
-
-async fn force_release(client: &Client) {
-    let holder = client.inspect("x").await.unwrap().holders.remove(0);
-    assert!(client.force_release("x", &holder.value).await.unwrap());
 }
 
 async fn long_holders_keep_their_locks(site: &Site) {
@@ -183,7 +179,7 @@ async fn long_holders_keep_their_locks(site: &Site) {
     let guard = waiter.await.unwrap();
     outlast(&crowd).await;
     guard.check().unwrap();
-    force_release(&own).await;
+    force_release(&own, "x").await;
     crowd.until_busy().await;
 }
 

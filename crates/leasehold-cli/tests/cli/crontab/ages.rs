@@ -114,8 +114,8 @@ fn the_runner_stores_the_age_of_a_line_that_is_added_and_under_cron_that_of_a_ne
 #[test]
 #[ignore = "deep: needs faketime"]
 fn under_cron_the_runner_stores_the_age_of_an_old_file_at_the_full_hour() {
-    let store = &Store::new();
-    deploy(store, &backup(), 72);
+    let (store, line) = (&Store::new(), backup());
+    deploy(store, &line, 72);
     for (minute, expected) in [(59, false), (0, true), (1, false)] {
         let ahead = (minute * 60 + 3605 - super::seconds() % 3600) % 3600;
         let mut runner = Command::new(require("faketime"));
@@ -131,7 +131,7 @@ fn under_cron_the_runner_stores_the_age_of_an_old_file_at_the_full_hour() {
         let said = finish(runner.env("NO_FAKE_STAT", "1"));
         assert_eq!(said.code(), 0, "{said:?}");
         // A copy is new, unless the store has the age of the original.
-        deploy(store, &backup(), 0);
+        deploy(store, &line, 0);
         let listing = ask(store, "jobs --json --crontab").json();
         assert_eq!(
             listing["missing"] == json!(["backup"]),
@@ -139,6 +139,6 @@ fn under_cron_the_runner_stores_the_age_of_an_old_file_at_the_full_hour() {
             "{minute}"
         );
         store.ask(["jobs", "--forget", "backup"]);
-        deploy(store, &backup(), 72);
+        deploy(store, &line, 72);
     }
 }

@@ -1,7 +1,5 @@
 //! What the monitor and the runner say after Redis has returned to its last snapshot.
 
-use std::{thread, time::Duration};
-
 use leasehold_testkit::servers::{Data, RedisServer};
 
 use super::{
@@ -9,7 +7,7 @@ use super::{
     late::{add_history, add_old_run, run_by_hand},
     minutes_ago, seconds, write,
 };
-use crate::kit::{Said, Store};
+use crate::kit::{Said, Store, wait_until};
 #[cfg(feature = "serve")]
 use crate::{browser::Browser, serve::Page};
 
@@ -152,9 +150,7 @@ fn a_blocked_line_that_has_run_before_announces_a_late_start() {
 #[ignore = "deep: waits for the first half of a minute"]
 fn the_runner_announces_no_late_start_for_an_occurrence_from_before_a_restart() {
     let (mut server, store) = server();
-    while seconds() % 60 > 25 {
-        thread::sleep(Duration::from_millis(100));
-    }
+    wait_until("the minute is young", || seconds() % 60 <= 25);
     let due = &daily(seconds() / 60);
     add_old_run(&server, &store, "a", due, 24);
     write(&store, &job("a", due, "echo ran"));
