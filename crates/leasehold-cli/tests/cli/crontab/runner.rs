@@ -296,7 +296,8 @@ on_deployments! {
 fn least_ttl(store: &Store) {
     let print = "echo $LEASEHOLD_TTL_MS";
     let ttl = |said: Said| said.stdout.trim().parse::<u32>().unwrap();
-    let default = ttl(store.ask(["run", "plain", "-c", print]));
+    // A frequent job does not get the TTL that covers a failover.
+    let default = ttl(store.ask(["run", "plain", "--once-per", "1m", "-c", print]));
     for (deadline, own) in [("20s", 10_000), ("90s", 45_000), ("1h", 300_000)] {
         write(
             store,

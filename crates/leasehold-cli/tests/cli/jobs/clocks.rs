@@ -181,7 +181,7 @@ fn a_run_that_is_killed_between_the_writes_of_its_start_has_crashed_on_postgres(
         &Store::at(&server.url()),
         runtime.block_on(Proxy::start(server.address())),
     );
-    proxy.swallow_replies_to("started");
+    proxy.swallow_replies_to("job1,started");
     let url = server
         .url()
         .replace(&server.address().to_string(), &proxy.address().to_string());

@@ -171,7 +171,8 @@ impl Scenario {
         assert_eq!(self.call("late", "-E 9", "true").end().code(), 9);
         self.expect("desk (by hand)", "succeeded", &[]);
         let entries = self.store.status("leasehold-job.job")["holders"].take();
-        assert_eq!(entries.as_array().unwrap().len(), 2, "{entries}");
+        // The history has one for each run, and nothing else is left.
+        assert_eq!(entries.as_array().unwrap().len(), 6, "{entries}");
 
         // The longest retention.
         ask(&self.store, "run yearly --once-per 365d -- true");
