@@ -235,6 +235,19 @@ async fn a_client_that_cannot_see_a_period_goes_on_and_leaves_the_server_cold() 
     }
 }
 
+/// So it is when a proxy moves a connection to a new server that has other permissions.
+#[tokio::test]
+async fn a_client_that_can_no_longer_see_a_period_leaves_the_server_cold() {
+    let server = volatile();
+    let peer = Peer::join(&url(&server, APP, "")).await;
+    peer.take("a").await;
+    server.cli(&["ACL", "SETUSER", "app", "-script"]);
+    server.cli(&["SCRIPT", "FLUSH"]);
+    peer.take("b").await;
+    let other = Peer::join(&url(&server, "", "?prefix=other:")).await;
+    assert!(is_paused(&other).await);
+}
+
 /// From Redis 7.4 on, a server keeps only the last 500 scripts that `EVAL` has sent.
 #[tokio::test]
 async fn the_scripts_of_other_programs_do_not_make_a_server_cold() {
