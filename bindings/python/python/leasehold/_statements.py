@@ -15,7 +15,9 @@ class Kind(Enum):
     """Back to a savepoint."""
 
 
-_FIRST_WORD = re.compile(r"(?s)(?:[\s(]|/\*.*?\*/|(?:--|#)[^\n]*)*+(\w*)")
+_COMMENT = r"/\*.*?\*/|--[^\n]*"
+_MYSQL_COMMENT = rf"{_COMMENT}|#[^\n]*"
+_FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_MYSQL_COMMENT})*+(\w*)")
 _READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DESC DECLARE FETCH CLOSE LOCK SET RESET
     USE PRAGMA BEGIN START RELEASE COMMIT"""
 _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
@@ -30,7 +32,7 @@ _LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE
 
 def _inner_write(*, is_mysql: bool) -> re.Pattern[str]:
     """Finds a write in a statement that begins like a read."""
-    comment = r"/\*.*?\*/|--[^\n]*" + (r"|#[^\n]*" if is_mysql else "")
+    comment = _MYSQL_COMMENT if is_mysql else _COMMENT
     gap = rf"(?:\s|{comment})*+"
 
     def up_to(keyword: str) -> str:
