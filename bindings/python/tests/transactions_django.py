@@ -117,6 +117,18 @@ class Keeping(Django):
             statements["SELECT * INTO TEMP TABLE backup FROM accounts"] = 1
             statements["RESET search_path"] = 0
             statements["RESET search_path; TRUNCATE accounts"] = 1
+            statements["RESET search_path; COMMENT ON TABLE accounts IS 'why'"] = 1
+            statements["SAVEPOINT a; UPDATE accounts SET balance = 2; RELEASE a"] = 1
+            statements["SELECT $$it's$$ AS a INTO TEMP TABLE dollars WHERE 'b' > ''"] = 1
+            statements[r"SELECT e'it\'s' AS a INTO TEMP TABLE escapes WHERE 'b' > ''"] = 1
+            statements["WITH /* /* a */ don't */ a AS (DELETE FROM accounts) SELECT 1"] = 1
+            statements["SELECT $x$paid into$x$, 'a; update b'"] = 0
+            statements['WITH a AS (UPDATE"accounts"SET balance = 2) SELECT 1'] = 1
+            statements["WITH a AS (SELECT 1 FROM accounts FOR NO KEY UPDATE) SELECT 2"] = 0
+            statements[
+                "WITH RECURSIVE a (n) AS (SELECT 1 UNION SELECT n FROM a) "
+                "CYCLE n SET c USING path DELETE FROM accounts"
+            ] = 1
         else:
             statements[f"USE {connections['mysql'].settings_dict['NAME']}"] = 0
             statements["DESC accounts"] = 0
@@ -130,6 +142,9 @@ class Keeping(Django):
                     "SET STATEMENT sql_mode='' FOR DELETE FROM accounts WHERE 'for select' > ''"
                 ] = 1
                 statements["SET /* why */ STATEMENT sql_mode='' FOR DELETE FROM accounts"] = 1
+                statements["SET STATEMENT sql_mode='' FOR WITH a AS (SELECT 1) SELECT 2"] = 0
+                statements["BEGIN NOT ATOMIC UPDATE accounts SET balance = 4; END"] = 1
+            statements[r"SELECT 'it\'s (update later)'"] = 0
             statements["# why\nSELECT 1"] = 0
             statements["# SELECT\nUPDATE accounts SET balance = 2"] = 1
         for sql, keeps in statements.items():

@@ -199,6 +199,16 @@ class Claiming(Django):
                     raise KeyError
             self.assertFalse(self.is_free("a"))
 
+    def test_a_claim_covers_no_write_in_the_text_that_rolls_it_back(self):
+        if self.alias != "default":
+            self.skipTest("the driver sends only one statement at a time")
+        with self.atomic():
+            with self.locks.lock("a") as guard:
+                self.query("SAVEPOINT a")
+                self.claim(guard)
+                self.query("ROLLBACK TO a; UPDATE accounts SET balance = 1")
+            self.assertFalse(self.is_free("a"))
+
     def test_a_claim_covers_only_the_lock_whose_token_it_has(self):
         with self.atomic():
             with self.locks.lock("a"), self.locks.lock("b") as guard:

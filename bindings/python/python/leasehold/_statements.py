@@ -1,12 +1,16 @@
 """Tells what a SQL statement does, as far as its text shows that."""
 
 import re
-from enum import Enum, auto
+from enum import Flag, auto
 
 
-class Kind(Enum):
+class Kind(Flag):
+    """A text with several statements has the kinds of all."""
+
     READ = auto()
     """It changes no row."""
+    SNAPSHOT = auto()
+    """MySQL answers this read from the transaction's snapshot, which the first creates."""
     WRITE = auto()
     """It may change rows. An unknown statement counts, because keeping a lock is always safe."""
     CLAIM = auto()
@@ -15,58 +19,68 @@ class Kind(Enum):
     """Back to a savepoint."""
 
 
-_COMMENT = r"/\*.*?\*/|--[^\n]*"
-_MYSQL_COMMENT = rf"{_COMMENT}|#[^\n]*"
-_FIRST_WORD = re.compile(rf"(?s)(?:[\s(]|{_MYSQL_COMMENT})*+(\w*)")
+def _not_code(*of_dialect: str) -> re.Pattern[str]:
+    """Finds comments, literals, quoted names and placeholders. What is unclosed takes the rest."""
+    common = (r"/\*.*?(?:\*/|\Z)", r"`[^`]*`?", r"%\(\w+\)s")
+    return re.compile("|".join((*common, *of_dialect)), re.DOTALL)
+
+
+_NOT_CODE = _not_code(
+    r"--[^\n]*",
+    r"'(?<=\W[Ee]')(?:[^'\\]|\\.|'')*+'?",
+    r"'[^']*'?",
+    r'"[^"]*"?',
+    r"\$(?<!\w\$)(\w*\$).*?(?:\$\1|\Z)",
+)
+_NOT_MYSQL_CODE = _not_code(
+    r"#[^\n]*", r"--(?!\S)[^\n]*", r"'(?:[^'\\]|\\.)*+'?", r'"(?:[^"\\]|\\.)*+"?'
+)
+_WORD = re.compile(r"[\w.@:]+")
+_SETTINGS = re.compile(r"(?s)\A\s*SET\s+STATEMENT\b.*?\bFOR\b")
+_LOCKING = re.compile(r"\b(?:FOR\s+(?:(?:NO\s+KEY\s+)?UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
 _READS = """SELECT WITH TABLE VALUES SHOW EXPLAIN DESCRIBE DESC DECLARE FETCH CLOSE LOCK SET RESET
     USE PRAGMA BEGIN START RELEASE COMMIT"""
 _KINDS = dict.fromkeys(_READS.split(), Kind.READ) | {
     "SAVEPOINT": Kind.SAVEPOINT,
     "ROLLBACK": Kind.ROLLBACK,
 }
-_COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*;?\s*")
-_DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*;?\s*")
-_FROM = re.compile(r"(?i)\bFROM\b")
-_LOCKING = re.compile(r"(?i)\b(?:FOR\s+(?:UPDATE|SHARE)|LOCK\s+IN\s+SHARE\s+MODE)\b")
-
-
-def _inner_write(*, is_mysql: bool) -> re.Pattern[str]:
-    """Finds a write in a statement that begins like a read."""
-    comment = _MYSQL_COMMENT if is_mysql else _COMMENT
-    gap = rf"(?:\s|{comment})*+"
-
-    def up_to(keyword: str) -> str:
-        return rf"""(?:{comment}|'[^']*'|"[^"]*"|(?!\b{keyword}\b).)*+{keyword}"""
-
-    patterns = [
-        # This is in a common table expression, after one, or a further statement, and no function.
-        rf"[();]{gap}(?:UPDATE|DELETE|MERGE|(?:INSERT|REPLACE)(?!\s*\())\s",
-        rf";{gap}(?:CALL|DO|COPY|TRUNCATE|CREATE|ALTER|DROP|REFRESH)\s",
-        # This executes the statement that it explains.
-        rf"\bEXPLAIN{gap}(?:\((?:{comment}|(?!ANALY)[^()])*+)?\bANALY[SZ]E\b",
-    ]
-    if is_mysql:
-        patterns.append(rf"\bSET\b{gap}STATEMENT\b(?!{up_to('FOR')}{gap}SELECT\b)")
-    else:
-        # PostgreSQL's SELECT INTO fills a new table.
-        patterns.append(rf"\A{up_to('INTO')}")
-    return re.compile("(?is)" + "|".join(patterns))
-
-
-_INNER_WRITES = {it: _inner_write(is_mysql=it) for it in (False, True)}
+_WRITING_WORDS = {
+    "SELECT": {"INTO"},
+    "WITH": {"INTO", "UPDATE", "DELETE"},
+    "EXPLAIN": {"ANALYZE", "ANALYSE"},
+}
+"""The words that turn a read into a write, by its first word."""
+_COUNTED = re.compile(r"(?is)(?!.*\bIGNORE\b)\s*(?:UPDATE|DELETE)\s[^;]*+;?\s*")
+_DDL = re.compile(r"(?i)\s*(?:CREATE|ALTER|DROP|RENAME|TRUNCATE)\s[^;]*+;?\s*")
 
 
 def kind_of(sql: str, *, is_mysql: bool) -> Kind:
     if sql.startswith("INSERT INTO fences (resource, fence) "):
         return Kind.CLAIM
-    word = _FIRST_WORD.match(sql)
-    kind = _KINDS.get(word[1].upper() if word else "", Kind.WRITE)
-    return Kind.WRITE if kind is Kind.READ and _INNER_WRITES[is_mysql].search(sql) else kind
+    if sql.startswith(("INSERT ", "UPDATE ", "DELETE ")) and ";" not in sql:
+        return Kind.WRITE  # without a scan, because it may have megabytes
+    code = (_NOT_MYSQL_CODE if is_mysql else _NOT_CODE).sub(" ", f"{sql}\n;").upper()
+    if not code.endswith(";"):
+        return Kind.WRITE  # a quote seems unclosed, so the server reads the text differently
+    kind = Kind(0)
+    for statement in code.split(";"):
+        kind |= _kind_of_one(_SETTINGS.sub("", statement), is_mysql=is_mysql)
+    # The text is unknown, or a comment that MySQL may execute.
+    return kind or Kind.WRITE
 
 
-def reads_snapshot(sql: str) -> bool:
-    """Whether MySQL answers this read from the transaction's snapshot, which the first creates."""
-    return bool(_FROM.search(sql)) and not _LOCKING.search(sql)
+def _kind_of_one(code: str, *, is_mysql: bool) -> Kind:
+    if not (first := _WORD.search(code)):
+        return Kind(0)
+    if (kind := _KINDS.get(first[0], Kind.WRITE)) is not Kind.READ:
+        return kind
+    code, locks = _LOCKING.subn("", code)
+    words = set(_WORD.findall(code))
+    if is_mysql:
+        words.discard("INTO")  # it fills variables there, and a new table on PostgreSQL
+    if not words.isdisjoint(_WRITING_WORDS.get(first[0], ())):
+        return Kind.WRITE
+    return kind | Kind.SNAPSHOT if is_mysql and "FROM" in words and not locks else kind
 
 
 def counts_every_change(sql: str) -> bool:

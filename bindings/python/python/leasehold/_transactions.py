@@ -19,7 +19,7 @@ from . import _native
 from ._calls import wait
 from ._errors import Error, Invalid, Lost, with_hint
 from ._holds import Hold, mutex, ticks
-from ._statements import Kind, kind_of, reads_snapshot, savepoint_name
+from ._statements import Kind, kind_of, savepoint_name
 
 MAX_IDLE = 15 * 60
 """The seconds without a statement, after which a transaction loses the locks that it keeps."""
@@ -67,25 +67,25 @@ class Transaction:
         """Execute a statement under `holds`."""
         sql = statement.sql
         needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
-        kind = kind_of(sql, is_mysql=statement.is_mysql) if needs_kind else None
-        if kind in (Kind.READ, Kind.WRITE):
+        kind = kind_of(sql, is_mysql=statement.is_mysql) if needs_kind else Kind(0)
+        if Kind.ROLLBACK in kind and self.claimed:
+            # A claim ends with its savepoint.
+            self.claimed &= self._claimed_at_savepoint.get(savepoint_name(sql), frozenset())
+        if Kind.READ in kind or Kind.WRITE in kind:
             self._look_for_hidden_writes(holds)
-        if kind is Kind.WRITE:
+        if Kind.WRITE in kind:
             # First, because a block can end while another thread still runs its statement.
             self._note_write(statement, set(holds))
-        elif kind is Kind.READ and statement.is_mysql and reads_snapshot(sql):
+        elif Kind.SNAPSHOT in kind:
             self._note_snapshot(holds)
         with self:
             result = execute()
-        if kind is Kind.CLAIM:
+        if Kind.CLAIM in kind:
             self._note_claim(statement.parameters, holds)
-        elif kind is Kind.SAVEPOINT:
+        elif Kind.SAVEPOINT in kind:
             self._written_before_savepoint |= self.holds.keys() & holds
             if self.claimed:
                 self._claimed_at_savepoint[savepoint_name(sql)] = self.claimed
-        elif kind is Kind.ROLLBACK and self.claimed:
-            # A claim ends with its savepoint.
-            self.claimed &= self._claimed_at_savepoint.get(savepoint_name(sql), frozenset())
         return result
 
     def __enter__(self) -> None:
