@@ -5,7 +5,10 @@
 //! They return to the value as `kept`, which closes the name and cannot be renewed. A waiter's next
 //! heartbeat stores that for all other clients.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant, Mode, Name, Owner,
@@ -213,9 +216,10 @@ pub(crate) fn evict(value: &mut Value, is_selected: fn(&Member) -> bool) {
 
 /// The newest token that may come from a backup, so that nobody should inherit it: all who have it
 /// seem expired by the wall clocks, or [`evict`] has marked it.
+///
+/// It counts even behind a newer token, because that one's holder may leave in the same write.
 pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
     let Value { entry, stamps, .. } = &known.value;
-    let newest = entry.members.iter().map(|it| it.token).max()?;
     let is_marked = |it: &Member| stamps.get(&it.owner).is_some_and(|it| it.seemed_over);
     let seems_expired = |it: &Member| {
         is_marked(it)
@@ -223,8 +227,9 @@ pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
                 .age
                 .is_some_and(|age| it.expires - WRITTEN <= age.claimed)
     };
-    let mut sharers = entry.members.iter().filter(|it| it.token == newest);
-    let expired = sharers.all(seems_expired).then(|| newest.get());
-    let evicted = entry.members.iter().filter(|it| it.kept && is_marked(it));
-    expired.or_else(|| evicted.map(|it| it.token.get()).max())
+    let live = entry.members.iter().filter(|it| !seems_expired(it));
+    let in_use: HashSet<_> = live.map(|it| it.token).collect();
+    let is_stale = |it: &&Member| !in_use.contains(&it.token) || it.kept && is_marked(it);
+    let stale = entry.members.iter().filter(is_stale);
+    stale.map(|it| it.token.get()).max()
 }

@@ -166,6 +166,23 @@ async fn a_reader_inherits_no_token_from_an_old_backup() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_passes_on_no_token_of_a_crashed_holder() {
+    let (_, [crashed, first, second]) = machines(Some(TTL * 2));
+    let permit = Mode::permits(2, 1).unwrap();
+    try_lock(&crashed, 1, permit).await.unwrap();
+    advance(TTL * 2).await;
+    let held = try_lock(&first, 2, permit).await.unwrap();
+    // Its write is fresh, so to the others only the crashed holder seems expired.
+    let mut waiter = Request::new(name(), owner(3), permit, Ttl::DEFAULT);
+    waiter.wait = Some(Wait::new(0, None, TTL));
+    let queued = second.acquire(CallContext::NORMAL, &waiter).await;
+    std::assert_matches!(queued, Ok(Attempt::Queued(_)));
+    let released = first.release(CallContext::NORMAL, &held.name, &held.owner, None);
+    released.await.unwrap();
+    assert!(try_lock(&second, 3, permit).await.unwrap().token > held.token);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_value_has_room_again_after_a_release_or_an_expiry() {
     let (_, [store, other, _]) = machines(None);
     for number in 0..20 {
