@@ -47,7 +47,7 @@ impl Store {
             }
             ("INFO", _) => bulk(format!(
                 "# Server\r\nredis_version:7.2.0\r\nredis_mode:standalone\r\nrun_id:{}\r\n",
-                self.run.map_or("0".into(), |run| format!("{run:040x}"))
+                self.run_id()
             )),
             ("TYPE", _) => Reply::Status(match self.get(key) {
                 None => "none",

@@ -162,11 +162,17 @@ impl Process {
         store
     }
 
-    /// From now on it reports the run id 0. Its epoch key says that it was first used long ago.
+    /// From now on it reports the run id 0.
     pub(super) fn hide_run_id(&mut self) {
         self.hides_run_id = true;
-        let epoch = Data::Text(b"0@1@1@0".into());
-        self.store().put(b"lock:{3560}~fence:epoch", epoch, None);
+    }
+
+    /// Its epoch key says that it was first used long ago. Just after the first use, a `SCRIPT FLUSH`
+    /// would look like a new process, and cost the rest of a grace period.
+    pub(super) fn backdate_first_use(&mut self) {
+        let mut store = self.store();
+        let epoch = Data::Text(format!("{}@1@1@0", store.run_id()).into());
+        store.put(b"lock:{3560}~fence:epoch", epoch, None);
     }
 
     /// Runs a command outside of a script.

@@ -97,6 +97,10 @@ impl Store {
         self.now_us / 1000
     }
 
+    fn run_id(&self) -> String {
+        self.run.map_or("0".into(), |run| format!("{run:040x}"))
+    }
+
     /// What `key` holds and when it ends, unless it has ended: a key lives through its last
     /// millisecond.
     #[must_use]

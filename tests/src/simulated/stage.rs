@@ -76,6 +76,7 @@ impl Setup {
             if self.hides_run_id {
                 shore.host.process().hide_run_id();
             }
+            shore.host.process().backdate_first_use();
             shore
         });
         let turns = turns.lock().unwrap().clone();
