@@ -1,6 +1,12 @@
 //! MariaDB without some syntax, and a local proxy that asks for a token.
 
-use std::io;
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
 
 use leasehold::{ErrorKind, backend::health::Verdict};
 use leasehold_testkit::servers::MariadbServer;
@@ -26,12 +32,15 @@ fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The URL of a proxy that replaces every query in which `syntax` occurs with a syntax error.
-async fn lacking(server: &MariadbServer, syntax: &'static [&str]) -> String {
+/// If it `drops_first`, the first such query ends its connection instead.
+async fn lacking(server: &MariadbServer, syntax: &'static [&str], drops_first: bool) -> String {
+    let drops = Arc::new(AtomicBool::new(drops_first));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = server.url_at(listener.local_addr().unwrap()) + "?ssl-mode=DISABLED";
     let address = server.address();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
+            let drops = Arc::clone(&drops);
             tokio::spawn(async move {
                 let (mut requests, mut to_client) = client.into_split();
                 let (mut replies, mut to_server) = TcpStream::connect(address).await?.into_split();
@@ -41,6 +50,9 @@ async fn lacking(server: &MariadbServer, syntax: &'static [&str]) -> String {
                         .iter()
                         .any(|it| String::from_utf8_lossy(&payload).contains(it))
                     {
+                        if drops.swap(false, SeqCst) {
+                            break;
+                        }
                         payload = b"\x03no such syntax".into();
                     }
                     to_server.write_all(&packet(number, &payload)).await?;
@@ -61,7 +73,7 @@ async fn mysql_locks_work_without_the_syntax_that_tidb_and_vitess_lack() {
         "innodb_flush_log",
         "Slaves_connected",
     ];
-    let url = lacking(&server, missing).await;
+    let url = lacking(&server, missing, false).await;
     let client = connect(&url).await;
     hand_off(&client, &connect(&url).await).await;
     for (topic, verdict) in [
@@ -77,6 +89,13 @@ async fn mysql_locks_work_without_the_syntax_that_tidb_and_vitess_lack() {
     let client = connect(&server.url()).await;
     hand_off(&client, &client).await;
     assert!(connect(&url).await.inspect("x").await.unwrap().is_free());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mysql_waiter_assumes_no_syntax_whose_first_use_got_no_answer() {
+    let server = MariadbServer::start();
+    let waiter = connect(&lacking(&server, &[" INTO @"], true).await).await;
+    hand_off(&connect(&server.url()).await, &waiter).await;
 }
 
 /// As Cloud SQL's Auth Proxy for an IAM account. It offers no TLS, and its error repeats the token.

@@ -112,6 +112,20 @@ async fn a_holder_that_a_proxy_has_moved_notices_the_period_of_a_rival() {
     }
 }
 
+/// The error of a proxy during a failover looks like a refusal on a new connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_whose_first_look_at_the_epoch_failed_notices_a_later_period() {
+    let (old, new) = primary_and_successor(true).await;
+    old.cli(&["DEL", EPOCH_KEY]);
+    old.cli(&["LPUSH", EPOCH_KEY, "an error for the script"]);
+    let proxy = Mover::start(&old).await;
+    let holder = connect(&proxy.url).await;
+    let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
+    proxy.move_to(&new);
+    assert!(is_paused(&Peer::join(&proxy.url).await).await);
+    until_restored(&observer(&new).await, &guard).await;
+}
+
 /// The epoch key has not changed, so only the missing lock shows the failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_that_a_proxy_has_moved_restores_its_lock() {
