@@ -132,6 +132,17 @@ async fn an_adoption_marker_and_the_epoch_of_a_restarted_redis() {
     assert_eq!(epoch(), restored);
 }
 
+/// The server tells its run id now, and the key still describes the same first use.
+#[tokio::test]
+async fn the_epoch_of_a_redis_that_told_no_run_id() {
+    let (server, format) = ([RedisServer::start()], "0.3.0/redis-no-run-id");
+    restore::redis(&server, format);
+    let epoch = || server[0].cli(&["GET", "lock:{3560}~fence:epoch"]);
+    let restored = epoch();
+    check_locks(&server[0].url(), format).await;
+    assert_eq!(epoch().split_once('@').unwrap().1, &restored["0@".len()..]);
+}
+
 #[tokio::test]
 async fn a_redis_semaphore_whose_expiry_marks_its_holders_as_plain() {
     let (server, format) = ([RedisServer::start()], "0.2.0/redis-semaphore");
