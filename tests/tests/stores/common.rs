@@ -4,10 +4,10 @@ use std::{
     fmt::Debug,
     fs,
     sync::LazyLock,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use leasehold::{Client, Error, ErrorKind, FencingToken, Guard, Lock};
+use leasehold::{Client, Cron, Error, ErrorKind, FencingToken, Guard, Lock};
 pub(crate) use leasehold_testkit::conformance::client::patient;
 use leasehold_testkit::conformance::client::waiters;
 use tokio::{task::JoinHandle, time::sleep};
@@ -91,6 +91,17 @@ pub(crate) async fn hand_off(holder: &Client, waiter: &Client) -> Duration {
     assert!(next.fencing_token() > token);
     next.release().await.unwrap();
     latency
+}
+
+/// The minutes since 1970.
+pub(crate) fn minute() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs() / 60
+}
+
+/// A daily schedule that is due at this `minute`.
+pub(crate) fn daily(minute: u64) -> Cron {
+    let expression = format!("{} {} * * *", minute % 60, minute / 60 % 24);
+    Cron::new(&expression, "UTC").unwrap()
 }
 
 #[track_caller]

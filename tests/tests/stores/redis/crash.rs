@@ -1,6 +1,6 @@
 //! A server that crashes, and returns with an older snapshot or with nothing.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use leasehold::{Client, Cron, ErrorKind, Guard, JobCall, Renew, backend::health::Verdict};
 use leasehold_testkit::{
@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::peer::{LONG, SOON};
-use crate::common::{assert_error, connect, cycle, enqueue, until};
+use crate::common::{assert_error, connect, cycle, daily, enqueue, minute, until};
 
 pub(super) const EPOCH_KEY: &str = "lock:{3560}~fence:epoch";
 /// A busy machine may need longer than the default to reconnect.
@@ -48,17 +48,7 @@ pub(super) async fn until_restored(client: &Client, guard: &Guard) {
 }
 
 pub(super) fn due_a_minute_ago() -> Cron {
-    let minutes = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_secs()
-        / 60
-        - 1;
-    Cron::new(
-        &format!("{} {} * * *", minutes % 60, minutes / 60 % 24),
-        "UTC",
-    )
-    .unwrap()
+    daily(minute() - 1)
 }
 
 fn seconds_left(server: &RedisServer, name: &str) -> i64 {

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Client, Cron, JobEnding, JobHistoryEntry, JobOutcome, JobRecord, JobRun};
+use leasehold::{Client, JobEnding, JobHistoryEntry, JobOutcome, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use super::restore::MINUTE;
+use crate::common::daily;
 
 /// How far two dates may differ that come from the ages of entries, on a busy machine.
 const TOLERANCE: Duration = Duration::from_secs(30);
@@ -62,7 +63,7 @@ pub(super) async fn check_pauses(client: &Client) {
     let records = client.jobs("").await.unwrap();
     let pauses = records.iter().map(|it| Some(&*it.pause.as_ref()?.by));
     assert_eq!(Vec::from_iter(pauses), [Some("web-1"), None]);
-    let cron = restored_schedule();
+    let cron = daily(*MINUTE);
     for (name, runs) in [("report é", false), ("sync", true)] {
         assert_eq!(client.job_pause(name).await.unwrap().is_none(), runs);
         let guard = client.lock(name).cron(cron.clone()).call().await;
@@ -92,7 +93,7 @@ pub(super) async fn check_crontab_and_long_pauses(client: &Client, restored_at: 
     assert_near(report.pause.as_ref().unwrap().until, end);
     assert_near(report.due_at, end + Duration::from_secs(37));
 
-    let cron = restored_schedule();
+    let cron = daily(*MINUTE);
     for (name, runs) in [("report é", false), ("new-line", false), ("other", true)] {
         let guard = client.lock(name).cron(cron.clone()).call().await;
         assert_eq!(guard.unwrap().into_run().is_some(), runs, "{name}");
@@ -178,20 +179,14 @@ pub(super) async fn check_overlaps_and_conflicts(client: &Client) {
 
 /// The server has restarted since the latest occurrence of a job without a marker.
 pub(super) async fn check_unconfirmed(client: &Client) {
-    let job = client.lock("other").cron(restored_schedule());
+    let job = client.lock("other").cron(daily(*MINUTE));
     let error = job.call().await.map(drop).unwrap_err();
     assert!(error.to_string().contains("has restarted"), "{error}");
 }
 
-/// A schedule whose latest occurrence is that of the restored markers.
-fn restored_schedule() -> Cron {
-    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
-    Cron::new(&expression, "UTC").unwrap()
-}
-
 /// `report` has a final marker, and `sync` those of failed attempts.
 async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
-    let cron = restored_schedule();
+    let cron = daily(*MINUTE);
     let call = async |name: &str, retry_failed: bool| {
         let job = client.lock(name).cron(cron.clone());
         job.with_retry_failed(retry_failed)

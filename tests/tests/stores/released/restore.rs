@@ -10,8 +10,7 @@ use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, PgConnection};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 /// The occurrence of every restored run marker, in minutes since 1970. It is at least a minute ago.
-pub(super) static MINUTE: LazyLock<u64> =
-    LazyLock::new(|| UNIX_EPOCH.elapsed().unwrap().as_secs() / 60 - 1);
+pub(super) static MINUTE: LazyLock<u64> = LazyLock::new(|| crate::common::minute() - 1);
 
 /// The fixture of `format`, as if it had been written just now.
 pub(super) fn fixture(format: &str) -> Value {

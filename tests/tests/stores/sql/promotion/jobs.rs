@@ -1,15 +1,16 @@
 //! Cron jobs and their monitors while a standby takes over.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use leasehold::{
-    Cron, ErrorKind, JobCall, JobEnding, OncePer,
+    ErrorKind, JobCall, JobEnding, OncePer,
     backend::{self, ClientId, Name, Owner, Request},
 };
 use leasehold_core::{Label, Mode, Ttl};
 use tokio::time::sleep;
 
 use super::*;
+use crate::common::{daily, minute};
 
 #[test]
 #[ignore = "deep: it promotes standbys"]
@@ -27,22 +28,6 @@ fn after_a_failover_that_nobody_saw_a_call_runs_but_a_late_start_does_not() {
 #[ignore = "deep: it promotes standbys, and waits for a full minute"]
 fn a_planned_failover_under_load_loses_no_job_that_falls_due_afterwards() {
     on_each_deployment!(switch_over_before_the_job);
-}
-
-fn since_1970() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
-}
-
-fn minute() -> u64 {
-    since_1970().as_secs() / 60
-}
-
-fn daily(minute: u64) -> Cron {
-    Cron::new(
-        &format!("{} {} * * *", minute % 60, minute / 60 % 24),
-        "UTC",
-    )
-    .unwrap()
 }
 
 fn job(client: &Client, name: &str, due: u64) -> OncePer {
@@ -116,7 +101,7 @@ async fn switch_over_before_the_job<S: Replicated>(mut servers: S) {
     let guard = hold(&host, "leader").await;
     servers.switch_over().await;
     let due = minute() + 1;
-    sleep(Duration::from_secs(due * 60 + 7).saturating_sub(since_1970())).await;
+    sleep(Duration::from_secs(due * 60 + 7).saturating_sub(UNIX_EPOCH.elapsed().unwrap())).await;
     run(job(&host, "backup", due).with_wait(AT_ONCE)).await;
     let record = host.inspect("leasehold-job.backup").await.unwrap();
     assert!(
