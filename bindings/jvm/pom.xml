@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.leasehold</groupId>
   <artifactId>leasehold-parent</artifactId>
-  <version>0.3.0</version>
+  <version>0.4.0</version>
   <packaging>pom</packaging>
   <description>Distributed locks with fencing tokens, for Java and Kotlin</description>
   <url>${leasehold.repository}</url>

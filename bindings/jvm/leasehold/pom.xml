@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.leasehold</groupId>
     <artifactId>leasehold-parent</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>leasehold</artifactId>
   <name>Leasehold</name>

@@ -4,7 +4,7 @@
 use std::{env, fs, path::PathBuf};
 
 /// The commit of the previous release. `cargo xtask` builds its CLI as `leasehold-COMMIT`.
-pub const PREVIOUS_RELEASE: &str = "06b305ed";
+pub const PREVIOUS_RELEASE: &str = "4ea77bfb";
 
 /// Finds a program, jar or library: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on
 /// the `PATH`, or where Debian keeps it. With `LEASEHOLD_NO_SERVERS` set, it finds nothing.
