@@ -64,6 +64,12 @@ class EarlierReads(Bank):
             self.assertRaises(Invalid, self.session.flush)
         self.assertEqual(self.balance(), 0)
 
+    def test_a_claim_on_the_connection_reloads_nothing_and_excuses_nothing(self):
+        with self.locks.lock("a") as guard:
+            claim(self.session.connection(), guard)
+            self.session.get_one(Account, 7).balance += 1
+        self.assertRaisesRegex(Invalid, "before the lock", self.session.commit)
+
     def test_an_object_that_was_not_read_under_the_lock_is_not_checked(self):
         with self.locks.lock("a"):
             self.account.balance += 1
@@ -373,6 +379,25 @@ class SnapshotsOnMysql(Bank):
             db.scalar(sa.select(Account.id))
             self.deposit(db)
             self.assertRaisesRegex(Invalid, "READ COMMITTED", db.commit)
+
+    def test_a_claim_stands_in_only_for_the_locks_that_are_open(self):
+        def deposit(db):
+            balance = db.scalar(sa.select(Account.balance))
+            db.execute(sa.update(Account).values(balance=balance + 1))
+
+        with self.default.connect() as db:
+            db.scalar(sa.select(Account.id))
+            with self.locks.lock("a") as guard:
+                claim(db, guard, check_isolation=False)
+                deposit(db)
+                self.locks.locked("b")(deposit)(db)
+            db.commit()
+            with self.locks.lock("a") as guard:
+                claim(db, guard)
+                deposit(db)
+            self.locks.locked("b")(deposit)(db)
+            self.assertRaisesRegex(Invalid, "READ COMMITTED", db.commit)
+        self.assertEqual(self.balance(), 2)
 
     def test_a_claimed_transaction_passes(self) -> None:
         with Session(self.default) as session:

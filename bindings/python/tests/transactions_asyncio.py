@@ -144,7 +144,7 @@ class Asyncio(Bank, unittest.IsolatedAsyncioTestCase):
         async with self.locks.lock("a") as guard:
             await claim_async(self.session, guard)
             (await self.session.get_one(Account, 7)).balance += 1
-        self.assertTrue(self.is_free("a"))
+        self.assertFalse(self.is_free("a"))
         await self.session.commit()
         self.assertEqual(self.balance(), 1)
 

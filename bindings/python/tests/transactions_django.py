@@ -13,6 +13,7 @@ import redis
 from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connections, transaction
 from django.test import TestCase
+from django.test.utils import CaptureQueriesContext
 from psycopg.sql import SQL, Identifier
 
 import leasehold.redis
@@ -318,6 +319,24 @@ class Composing(Django):
             with self.subTest(template), self.atomic():
                 self.locks.locked("a")(self.query)(SQL(template).format(Identifier("accounts")))
                 self.assertEqual(self.is_free("a"), not keeps)
+
+    def test_what_django_passes_through_to_psycopg_counts_too(self):
+        def copy(cursor):
+            with cursor.copy("COPY accounts FROM STDIN") as rows:
+                rows.write_row([8, 1])
+
+        def stream(sql):
+            return lambda cursor: list(cursor.stream(sql))
+
+        cases = {copy: True, stream("DELETE FROM accounts WHERE id = 8 RETURNING id"): True}
+        cases[stream("SELECT 1")] = False
+        for debug in (nullcontext(), CaptureQueriesContext(connections[self.alias])):
+            for work, keeps in cases.items():
+                with self.subTest(debug=debug, work=work), debug, self.atomic():
+                    with self.locks.lock("a"), connections[self.alias].cursor() as cursor:
+                        work(cursor)
+                        self.assertFalse(hasattr(cursor, "copy_expert"))
+                    self.assertEqual(self.is_free("a"), not keeps)
 
 
 class Manual(Django):

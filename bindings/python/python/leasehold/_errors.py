@@ -74,7 +74,14 @@ def from_json(text: str) -> Exception:
     return error
 
 
+def copy(error: Exception, kind: type[Exception] | None = None) -> Exception:
+    """The same message and fields, without the traceback, and perhaps in another class."""
+    new = (kind or type(error))(*error.args)
+    vars(new).update(vars(error))
+    return new
+
+
 def with_hint[E: Error](error: E, hint: str) -> E:
     error.hint = hint
-    error.add_note(f"hint: {hint}")
+    error.__notes__ = [f"hint: {hint}"]
     return error

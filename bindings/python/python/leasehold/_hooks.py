@@ -15,6 +15,9 @@ _unhooked = {
 _loaded = sys.modules.keys()
 _has_framework = False
 
+in_transaction: list[Callable[[], bool]] = []
+"""For each hooked framework, whether the caller has an open transaction."""
+
 
 def install() -> bool:
     """Hook the frameworks that are loaded, and return whether there are any."""
@@ -51,4 +54,7 @@ def _around(original: Callable[..., Any], hook: Callable[..., Any]) -> Callable[
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         return hook(original, *args, **kwargs)
 
+    # django-cachalot removes its own wrapper by this attribute, which must not remove the hook.
+    if inner := getattr(original, "__wrapped__", None):
+        wrapper.__wrapped__ = _around(inner, hook)
     return wrapper

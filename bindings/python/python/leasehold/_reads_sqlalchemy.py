@@ -101,8 +101,8 @@ def _stale_keys(state: Any, holds: Collection[Hold]) -> set[str]:
 def _note_unflushed(hold: Hold, states: WeakSet[Any]) -> None:
     for state in states:
         keys = state.modified and state.session and _stale_keys(state, {hold, *open_holds()})
-        if keys and not (changes := sessions.of(state.session)).is_claimed(hold):
-            _unflushed.setdefault(changes, {})[state] = state.runid, keys
+        if keys:
+            _unflushed.setdefault(sessions.of(state.session), {})[state] = state.runid, keys
 
 
 def _flush(method: Any, session: Any, *args: Any, **kwargs: Any) -> None:

@@ -40,7 +40,7 @@ def _use(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
 
 
 def _connection(method: Any, session: Any, *args: Any, **kwargs: Any) -> Any:
-    """A claim on this connection covers the session's changes too."""
+    """A statement on this connection is in the session's own transaction."""
     # The caller may write on it, and a later flush would overwrite that.
     if _earlier_changes(session):
         session.flush()
@@ -100,7 +100,8 @@ def _modified(session: Any) -> set[Any]:
 
 def _keep_for_changes(hold: Hold, used: WeakSet[Any]) -> None:
     for session in used:
-        if _has_changes(session) and not (changes := sessions.of(session)).is_claimed(hold):
+        if _has_changes(session):
+            changes = sessions.of(session)
             changes.database = session.bind and database_of(session.bind)
             changes.keep([hold])
             with suppress(Exception):  # as in `_has_changes`

@@ -8,10 +8,10 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from operator import attrgetter
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, finalize
 lazy import logging
 
@@ -19,7 +19,7 @@ from . import _native
 from ._calls import wait
 from ._errors import Error, Invalid, Lost, with_hint
 from ._holds import Hold, mutex, ticks
-from ._statements import Kind, kind_of, savepoint_name
+from ._statements import Kind, kind_of
 
 MAX_IDLE = 15 * 60
 """The seconds without a statement, after which a transaction loses the locks that it keeps."""
@@ -27,22 +27,14 @@ MAX_IDLE = 15 * 60
 _has_outlived_a_block = attrgetter("block_ends")
 
 
-class Database(Protocol):
-    """What a framework knows about the connection that runs a statement."""
-
-    def is_transactional(self, connection: Any, /) -> bool:
-        """Whether a write now needs a commit, other than that of a test's own transaction."""
-
-    def keeps_snapshot(self, connection: Any, /) -> bool:
-        """Whether a MySQL connection is at REPEATABLE READ. It may send a query."""
-
-
 class Statement(NamedTuple):
-    database: Database
-    connection: Any
     sql: str
-    parameters: Any
     is_mysql: bool
+    connection: Any
+    is_transactional: Callable[[Any], bool]
+    """Whether a write on the connection needs a commit, other than that of a test."""
+    keeps_snapshot: Callable[[Any], bool]
+    """Whether a MySQL connection is at REPEATABLE READ. It may send a query."""
 
 
 class Transaction:
@@ -51,42 +43,28 @@ class Transaction:
     def __init__(self) -> None:
         self.holds: dict[Hold, int] = {}
         """The locks that it keeps, each with its `block_ends` at the first write."""
-        self.claimed: frozenset[Hold] = frozenset()
-        """The locks for which a claim stands in."""
         self.refusal: Callable[[], Exception] | None = None
         self.snapshot: int | None = None
         """On MySQL, the tick of its first plain read."""
         self.running = 0
         self.last_use = 0.0
-        self._read_old_snapshot: frozenset[Hold] = frozenset()
-        self._missed_writes: frozenset[Hold] = frozenset()
-        self._claimed_at_savepoint: dict[str, frozenset[Hold]] = {}
-        self._written_before_savepoint: set[Hold] = set()
+        self._claimed: set[Hold] = set()
+        self._read_old_snapshot: set[Hold] = set()
+        self._missed_writes: set[Hold] = set()
 
     def run[T](self, statement: Statement, holds: list[Hold], execute: Callable[[], T]) -> T:
-        """Execute a statement under `holds`."""
-        sql = statement.sql
-        needs_kind = holds or self.claimed or (statement.is_mysql and self.snapshot is None)
-        kind = kind_of(sql, is_mysql=statement.is_mysql) if needs_kind else Kind(0)
-        if Kind.ROLLBACK in kind and self.claimed:
-            # A claim ends with its savepoint.
-            self.claimed &= self._claimed_at_savepoint.get(savepoint_name(sql), frozenset())
-        if Kind.READ in kind or Kind.WRITE in kind:
+        """Execute a statement under `holds`. Their blocks can end meanwhile, so note it first."""
+        if holds or (statement.is_mysql and self.snapshot is None):
             self._look_for_hidden_writes(holds)
-        if Kind.WRITE in kind:
-            # First, because a block can end while another thread still runs its statement.
-            self._note_write(statement, set(holds))
-        elif Kind.SNAPSHOT in kind:
-            self._note_snapshot(holds)
+            match kind_of(statement.sql, is_mysql=statement.is_mysql):
+                case Kind.SNAPSHOT:
+                    self._note_snapshot(_current(holds))
+                case Kind.WRITE:
+                    self._note_write(statement, set(holds))
+                case Kind.CLAIM:
+                    self._note_claim(statement, _current(holds))
         with self:
-            result = execute()
-        if Kind.CLAIM in kind:
-            self._note_claim(statement.parameters, holds)
-        elif Kind.SAVEPOINT in kind:
-            self._written_before_savepoint |= self.holds.keys() & holds
-            if self.claimed:
-                self._claimed_at_savepoint[savepoint_name(sql)] = self.claimed
-        return result
+            return execute()
 
     def __enter__(self) -> None:
         self.running += 1
@@ -100,13 +78,12 @@ class Transaction:
         return False  # a thread of Django has one connection to each
 
     def _note_write(self, statement: Statement, holds: set[Hold]) -> None:
-        database, connection, *_ = statement
-        new = holds.difference(self.holds) - self.claimed
+        new = holds.difference(self.holds)
         has_missed = not holds.isdisjoint(self._missed_writes)
-        is_stale = not self.claimed and not holds.isdisjoint(self._read_old_snapshot)
+        is_stale = not holds.isdisjoint(self._read_old_snapshot)
         if not (new or has_missed or is_stale):
             return
-        if not database.is_transactional(connection):
+        if not statement.is_transactional(statement.connection):
             if has_missed:
                 raise _missed_writes()
             return
@@ -114,8 +91,8 @@ class Transaction:
         if has_missed:
             self.refusal = _missed_writes
         elif is_stale:
-            self._read_old_snapshot = frozenset()
-            if database.keeps_snapshot(connection):
+            self._read_old_snapshot.clear()
+            if statement.keeps_snapshot(statement.connection):
                 self.refusal = _old_snapshot
 
     def _look_for_hidden_writes(self, holds: list[Hold]) -> None:
@@ -123,27 +100,20 @@ class Transaction:
         for hold in filter(_has_outlived_a_block, holds):
             others = (it for it in hold.users if it.is_hidden_from(self))
             if hold.is_open and any(it._keeps(hold) for it in others):
-                self._missed_writes |= {hold}
+                self._missed_writes.add(hold)
 
-    def _note_snapshot(self, holds: list[Hold]) -> None:
+    def _note_snapshot(self, holds: set[Hold]) -> None:
         if self.snapshot is None:
             self.snapshot = next(ticks)
         # Of nested locks, any may be the one that protects the rows.
-        if all(self.snapshot < it.granted_at for it in filter(Hold.is_held, holds)):
-            self._read_old_snapshot = frozenset(filter(Hold.is_held, holds))
+        if self._claimed.isdisjoint(holds) and all(self.snapshot < it.granted_at for it in holds):
+            self._read_old_snapshot |= holds
 
-    def _note_claim(self, parameters: Any, holds: list[Hold]) -> None:
-        """It may name another resource than the lock, but has the lock's token."""
-        values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
-        texts = set(map(str, values))
-        covered = [it for it in holds if not texts.isdisjoint(map(str, it.tokens().values()))]
-        with mutex:
-            self.claimed = frozenset(it for it in (*self.claimed, *covered) if it.is_open)
-            # It covers neither an earlier block, nor a write that can outlast its savepoint.
-            for hold in set(covered) - self._written_before_savepoint:
-                if hold in self.holds and not self._keeps(hold):
-                    del self.holds[hold]
-                    hold.users -= {self}
+    def _note_claim(self, statement: Statement, holds: set[Hold]) -> None:
+        """A claim is a write that checks the age of its snapshot by itself."""
+        self._claimed |= holds
+        self._read_old_snapshot -= holds
+        self._note_write(statement, holds)
 
     def _keeps(self, hold: Hold) -> bool:
         """Whether it has written in a block of this lock that has ended."""
@@ -219,6 +189,11 @@ class Transactions[T: Transaction]:
         transaction, end = found
         end.detach()
         return transaction.end(committed=committed)
+
+
+def _current(holds: list[Hold]) -> set[Hold]:
+    """Those whose blocks are open and have not lost them."""
+    return {it for it in holds if it.is_open and it.is_held()}
 
 
 def await_releases(releases: Iterable[_native.Call]) -> None:

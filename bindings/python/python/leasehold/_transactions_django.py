@@ -4,41 +4,41 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
+from django.db import DatabaseError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.utils import CursorWrapper
-from django.db.transaction import Atomic, atomic, get_connection
+from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
+from django.db.transaction import Atomic, get_connection
 
+from . import _errors
 from ._holds import kept, open_holds
-from ._hooks import wrap
+from ._hooks import in_transaction, wrap
 from ._transactions import Statement, Transaction, Transactions, await_releases
 
 _transactions = Transactions(Transaction)
-_unhooked_exit = Atomic.__exit__
 
 
-class _Database:
-    def is_transactional(self, connection: Any) -> bool:
-        if not connection.atomic_blocks:
-            return not connection.autocommit
-        # A durable block nests only in the blocks of a `TestCase`. This one sends nothing.
-        probe = atomic(connection.alias, savepoint=False, durable=True)
-        try:
-            probe.__enter__()
-        except RuntimeError:
-            return True
-        _unhooked_exit(probe, None, None, None)
-        return False
-
-    def keeps_snapshot(self, connection: Any) -> bool:
-        if level := connection.isolation_level:
-            return bool(level == "repeatable read")
-        names = "('transaction_isolation', 'tx_isolation')"
-        with closing(connection.connection.cursor()) as cursor:
-            cursor.execute(f"SHOW VARIABLES WHERE variable_name IN {names}")
-            return any(level == "REPEATABLE-READ" for _, level in cursor.fetchall())
+# A failed commit raises a `DatabaseError`. After any other error, django-cacheops would consider
+# the transaction open, and the thread would never invalidate its cache again.
+class Lost(_errors.Lost, DatabaseError):  # type: ignore[misc]
+    pass
 
 
-_DATABASE = _Database()
+class Invalid(_errors.Invalid, DatabaseError):  # type: ignore[misc]
+    pass
+
+
+def _is_transactional(connection: Any) -> bool:
+    blocks = connection.atomic_blocks
+    return not (blocks[-1]._from_testcase if blocks else connection.autocommit)
+
+
+def _keeps_snapshot(connection: Any) -> bool:
+    if level := connection.isolation_level:
+        return bool(level == "repeatable read")
+    names = "('transaction_isolation', 'tx_isolation')"
+    with closing(connection.connection.cursor()) as cursor:
+        cursor.execute(f"SHOW VARIABLES WHERE variable_name IN {names}")
+        return any(level == "REPEATABLE-READ" for _, level in cursor.fetchall())
 
 
 def _execute(name: str, method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
@@ -48,10 +48,17 @@ def _execute(name: str, method: Any, cursor: Any, *args: Any, **kwargs: Any) -> 
     transaction = _transactions.of(connection) if may_matter else _transactions.find(connection)
     if transaction is None:
         return method(cursor, *args, **kwargs)
-    sql = args[0] if args and name != "callproc" else kwargs.get("sql")
-    parameters = args[1] if len(args) == 2 and name == "execute" else None
-    statement = Statement(_DATABASE, connection, _text(sql, cursor), parameters, is_mysql)
+    sql = _text(args[0] if args and name != "callproc" else kwargs.get("sql"), cursor)
+    statement = Statement(sql, is_mysql, connection, _is_transactional, _keeps_snapshot)
     return transaction.run(statement, holds, partial(method, cursor, *args, **kwargs))
+
+
+def _driver_s_attribute(method: Any, cursor: Any, name: str) -> Any:
+    """Django passes these methods of psycopg through."""
+    found = method(cursor, name)
+    if name.startswith(("copy", "stream")):
+        return partial(_execute, name, lambda _, *args, **kwargs: found(*args, **kwargs), cursor)
+    return found
 
 
 def _text(sql: Any, cursor: Any) -> str:
@@ -61,11 +68,16 @@ def _text(sql: Any, cursor: Any) -> str:
     return ""
 
 
+def _is_in_transaction() -> bool:
+    connected = (it for it in connections.all(initialized_only=True) if it.connection)
+    return any(map(_is_transactional, connected))
+
+
 def _commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
     """The `on_commit` hooks run after this. If it fails, a rollback or a close follows."""
     if (transaction := _transactions.find(connection)) and (error := transaction.error()):
         connection.rollback()
-        raise error
+        raise _errors.copy(error, Lost if isinstance(error, _errors.Lost) else Invalid)
     method(connection, *args, **kwargs)
     if transaction:
         await_releases(_transactions.end(connection, committed=True))
@@ -98,7 +110,7 @@ def _leave_atomic(method: Any, block: Any, kind: object, *exception: object) -> 
         if kept or open_holds():
             connection = get_connection(block.using)
             transaction = connection.in_atomic_block and _transactions.find(connection)
-            if transaction and transaction.holds and not _DATABASE.is_transactional(connection):
+            if transaction and transaction.holds and not _is_transactional(connection):
                 await_releases(_transactions.end(connection, committed=kind is None))
 
 
@@ -109,4 +121,7 @@ wrap(
     (BaseDatabaseWrapper, "close", _abandon),
     (Atomic, "__exit__", _leave_atomic),
     *((CursorWrapper, it, partial(_execute, it)) for it in ("execute", "executemany", "callproc")),
+    (CursorWrapper, "__getattr__", _driver_s_attribute),
+    (CursorDebugWrapper, "debug_sql", partial(_execute, "debug_sql")),  # its COPY calls only this
 )
+in_transaction.append(_is_in_transaction)

@@ -5,6 +5,7 @@ from contextlib import closing, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
+from weakref import ref
 
 from sqlalchemy.engine import Connection, RootTransaction
 from sqlalchemy.engine.default import DefaultDialect
@@ -12,13 +13,14 @@ from sqlalchemy.util import await_only
 
 from . import _native
 from ._calls import wait_async
-from ._errors import Error
-from ._holds import Hold, open_holds
-from ._hooks import wrap
+from ._errors import Error, copy
+from ._holds import open_holds
+from ._hooks import in_transaction, wrap
 from ._statements import commits_itself, counts_every_change
 from ._transactions import Statement, Transaction, Transactions, await_releases
 
 _MYSQL = ("mysql", "mariadb")
+_FOUND_ROWS = 2  # among the client flags of MySQL
 
 
 class Root(Transaction):
@@ -43,9 +45,6 @@ class Changes(Transaction):
         self.database: object = None
         """That of the session's bind, if it has one."""
 
-    def is_claimed(self, hold: Hold) -> bool:
-        return any(hold in it.claimed for it in self.roots.copy())
-
     def is_hidden_from(self, reader: Transaction) -> bool:
         if not isinstance(reader, Root) or reader in self.roots:
             return False
@@ -55,6 +54,8 @@ class Changes(Transaction):
 roots = Transactions(Root)
 current_changes: ContextVar[Changes | None] = ContextVar("leasehold.changes", default=None)
 """Those of the session whose method is running, if it has to do with a lock."""
+_used: ContextVar[tuple[ref[Any], ...]] = ContextVar("leasehold.roots", default=())
+"""The transactions in which this context has run a statement. Some may have ended."""
 
 
 def database_of(bind: Any) -> object:
@@ -73,19 +74,15 @@ def is_autocommit(connection: Any) -> bool:
     return getattr(connection.connection, "autocommit", None) is True
 
 
-class _Database:
-    def is_transactional(self, connection: Any) -> bool:
-        return not is_autocommit(connection)
-
-    def keeps_snapshot(self, connection: Any) -> bool:
-        chosen = connection.get_execution_options().get("isolation_level")
-        level = (chosen or connection.default_isolation_level).replace("_", " ").upper()
-        # The last call is a query.
-        return bool(level == "REPEATABLE READ" == connection.get_isolation_level())
+def _is_transactional(connection: Any) -> bool:
+    return not is_autocommit(connection)
 
 
-_DATABASE = _Database()
-_FOUND_ROWS = 2  # among the client flags of MySQL
+def _keeps_snapshot(connection: Any) -> bool:
+    chosen = connection.get_execution_options().get("isolation_level")
+    level = (chosen or connection.default_isolation_level).replace("_", " ").upper()
+    # The last call is a query.
+    return bool(level == "REPEATABLE READ" == connection.get_isolation_level())
 
 
 def _execute(
@@ -102,6 +99,8 @@ def _execute(
     execute = partial(method, dialect, cursor, statement, *args, **kwargs)
     if not (root := connection and connection.get_transaction()):
         return execute()
+    if ref(root) not in _used.get():
+        _used.set((*filter(_is_active, _used.get()), ref(root)))
     if dialect.name == "sqlite" and statement.startswith("SAVEPOINT"):
         _note_savepoint(connection, roots.of(root))
     transaction = roots.find(root)
@@ -116,8 +115,7 @@ def _execute(
     transaction.database = database_of(connection)
     # A listener may have put a comment before it. The query for a default has no original text.
     sql = getattr(context, "statement", None) or statement
-    parameters = args[0] if len(args) == 2 else None
-    described = Statement(_DATABASE, connection, sql, parameters, is_mysql)
+    described = Statement(sql, is_mysql, connection, _is_transactional, _keeps_snapshot)
     had_written = bool(transaction.holds)
     result = transaction.run(described, holds, execute)
     if dialect.name == "sqlite":
@@ -129,6 +127,15 @@ def _execute(
     if needs_no_lock:
         _await(root, transaction.end(committed=True))
     return result
+
+
+def _is_active(used: ref[Any]) -> bool:
+    return bool((root := used()) and root.is_active and not root.connection.invalidated)
+
+
+def _is_in_transaction() -> bool:
+    active: Iterable[Any] = filter(_is_active, _used.get())
+    return any(_is_transactional(it().connection) for it in active)
 
 
 def _has_left_nothing(write: Statement, cursor: Any) -> bool:
@@ -168,24 +175,18 @@ def _commit(method: Any, root: Any) -> Any:
     others = changes.roots if changes else ()
     if error := next(filter(None, map(Root.error, {transaction, *others})), None):
         # SQLAlchemy expects a rollback after a failed commit. Until then, each commit fails.
-        transaction.refusal = partial(_copy, error.with_traceback(None))
+        # It raises copies, because a raised error refers to the transaction through its frames.
+        transaction.refusal = partial(copy, error.with_traceback(None))
         with suppress(Exception):
             root.connection.dialect.do_rollback(root.connection.connection)
         _await(root, transaction.end(committed=False))
-        raise _copy(error)
+        raise copy(error)
     committed = False
     try:
         method(root)
         committed = True
     finally:
         _await(root, roots.end(root, committed=committed))
-
-
-def _copy(error: Exception) -> Exception:
-    """A raised one would refer to the transaction, through its frames."""
-    copy = type(error)(*error.args)
-    vars(copy).update(vars(error))
-    return copy
 
 
 def _abandon(method: Any, root: Any) -> None:
@@ -225,6 +226,7 @@ wrap(
     (RootTransaction, "rollback", _abandon),
     (RootTransaction, "close", _abandon),
 )
+in_transaction.append(_is_in_transaction)
 _base: Any = DefaultDialect
 _base.__init_subclass__ = classmethod(_init_subclass)
 for _dialect in _family(DefaultDialect):
