@@ -105,7 +105,16 @@ fn python_transactions() {
         .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
         .args(["transactions_django", "transactions_kept"])
         .args(["transactions_sqlalchemy", "transactions_asyncio"])
-        .args(["transactions_process", "earlier_reads"]));
+        .args(["transactions_process", "earlier_reads", "deadlocks"]));
+}
+
+#[test]
+#[ignore = "deep: needs Django, its query caches, tracers and Celery"]
+fn python_transactions_beside_other_packages() {
+    let mariadb = MariadbServer::start();
+    run(unittest(&RedisServer::start(), &PostgresServer::start())
+        .env("LEASEHOLD_TEST_MYSQL", mariadb.url())
+        .arg("transactions_neighbours"));
 }
 
 #[test]

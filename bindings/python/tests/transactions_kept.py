@@ -1,16 +1,19 @@
 """A Django transaction takes its lock again, loses it, claims, or reads an older snapshot."""
 
-from contextlib import suppress
+import itertools
+from contextlib import closing, nullcontext, suppress
 from unittest import mock
 
 import celery
+import redis
 from django.db import connections, transaction
+from redis.exceptions import LockNotOwnedError
 
 import leasehold.redis
 from django_bank import Django, Mysql
-from leasehold import Invalid, Lost
+from leasehold import Busy, Invalid, Lost
 from leasehold.fence import Stale, claim
-from support import until
+from support import REDIS, until
 
 
 class TakingAgain(Django):
@@ -96,6 +99,21 @@ class TakingAgain(Django):
                 self.assertEqual((guard.ttl, guard.remaining > 500), (600, True))
         self.assertEqual(self.balance(), 1)
 
+    def test_a_wait_for_a_lock_that_this_process_keeps_advises_a_commit(self):
+        def hint(lock):
+            with self.assertRaises(Busy) as raised:
+                lock.acquire()
+            self.assertEqual(raised.exception.__notes__, [f"hint: {raised.exception.hint}"])
+            return raised.exception.hint
+
+        with self.atomic():
+            with self.locks.lock("a"):
+                self.deposit()
+                self.assertIn("not reentrant", hint(self.locks.lock("a", wait=0)))
+            for lock in (self.locks.lock("a", wait=0), self.locks.lock("b", "a", wait=0.1)):
+                self.assertIn("commit first", self.elsewhere(hint, lock))
+            self.assertIn("commit first", hint(self.locks.lock("a", wait=0, at_least=1)))
+
     def test_a_minimum_hold_refuses_its_own_transaction(self):
         with self.atomic():
             self.locked_deposit("a", at_least=60)
@@ -140,6 +158,26 @@ class Losing(Django):
             self.lose()
         self.assertEqual(raised.exception.lock, "a")
 
+    def test_the_redis_py_class_fails_no_commit_after_it_has_reported_the_loss(self):
+        client = self.enterContext(redis.from_url(REDIS))
+
+        def pay(raises=False, is_slow=True):
+            options = {"timeout": 1, "raise_on_release_error": raises, "client": self.locks}
+            with leasehold.redis.Lock(client, "a", **options) as lock:
+                self.deposit()
+                if is_slow:
+                    lock.guard.wait_lost()
+
+        with self.atomic():
+            pay(is_slow=False)
+            pay()
+            self.assertRaises(LockNotOwnedError, pay, raises=True)
+            self.assertTrue(self.is_free("a"))
+        with self.assertRaises(Lost), self.atomic():
+            pay(is_slow=False)
+            self.lose()
+        self.assertEqual(self.balance(), 3)
+
     def test_a_commit_inside_the_block_is_not_checked(self):
         with self.assertRaises(Lost), self.locks.lock("a"), self.atomic():
             self.deposit()
@@ -153,20 +191,35 @@ class Claiming(Django):
     def claim(self, guard):
         claim(connections[self.alias], guard)
 
-    def test_a_claim_lets_the_lock_end_with_its_block_and_survives_a_loss(self):
+    def test_claiming_and_plain_writers_store_every_update(self):
+        claims = itertools.cycle([True, False])
+
+        def post():
+            with closing(connections[self.alias]), self.atomic():
+                with self.locks.lock("a") as guard, self.atomic():
+                    if next(claims):
+                        self.claim(guard)
+                    self.deposit()
+                self.accounts.count()
+
+        self.assertEqual((self.contend(post), self.balance()), ([], 100))
+
+    def test_a_claim_keeps_its_lock_as_any_write_does(self):
         with self.atomic():
+            for work in (nullcontext, self.deposit):
+                with self.locks.lock("a", wait=0) as guard:
+                    self.claim(guard)
+                    work()
+                self.assertFalse(self.is_free("a"))
+        self.assertEqual((self.balance(), self.is_free("a")), (1, True))
+
+    def test_a_loss_after_a_claim_fails_the_commit(self):
+        with self.assertRaises(Lost), self.atomic():
             with self.locks.lock("a") as guard:
-                self.deposit()
-                self.claim(guard)
-                with suppress(KeyError), self.atomic():
-                    raise KeyError
-                self.deposit()
-            self.assertTrue(self.is_free("a"))
-            with suppress(Lost), self.locks.lock("b") as guard:
                 self.claim(guard)
                 self.deposit()
-                self.lose("b")
-        self.assertEqual(self.balance(), 3)
+            self.lose()
+        self.assertEqual(self.balance(), 0)
 
     def test_a_rejected_claim_leaves_the_rest_of_the_request(self):
         with self.atomic():
@@ -176,51 +229,6 @@ class Claiming(Django):
                 self.lose()
                 self.claim(guard)
         self.assertEqual(self.balance(), 1)
-
-    def test_a_claim_covers_only_its_own_transaction_and_savepoint(self):
-        guard = self.locks.lock("a").acquire()
-        self.atomic()(self.claim)(guard)
-        with self.atomic():
-            self.deposit()
-            guard.release()
-            with self.locks.lock("b") as guard:
-                with suppress(KeyError), self.atomic():
-                    self.claim(guard)
-                    raise KeyError
-                self.deposit()
-            self.assertFalse(self.is_free("a") or self.is_free("b"))
-
-    def test_a_write_before_the_savepoint_of_a_claim_needs_its_lock_after_a_rollback(self):
-        with self.atomic():
-            with self.locks.lock("a") as guard:
-                self.deposit()
-                with suppress(KeyError), self.atomic():
-                    self.claim(guard)
-                    raise KeyError
-            self.assertFalse(self.is_free("a"))
-
-    def test_a_claim_covers_no_write_in_the_text_that_rolls_it_back(self):
-        if self.alias != "default":
-            self.skipTest("the driver sends only one statement at a time")
-        with self.atomic():
-            with self.locks.lock("a") as guard:
-                self.query("SAVEPOINT a")
-                self.claim(guard)
-                self.query("ROLLBACK TO a; UPDATE accounts SET balance = 1")
-            self.assertFalse(self.is_free("a"))
-
-    def test_a_claim_covers_only_the_lock_whose_token_it_has(self):
-        with self.atomic():
-            with self.locks.lock("a"), self.locks.lock("b") as guard:
-                self.claim({"another resource": guard.fencing_token})
-                self.deposit()
-            self.assertEqual([it.name for it in self.locks.list()], ["a"])
-
-    def test_a_claim_does_not_cover_an_earlier_block(self):
-        with self.atomic():
-            self.locked_deposit()
-            self.locks.locked("a")(lambda: self.claim(leasehold.current_guard()))()
-            self.assertFalse(self.is_free("a"))
 
 
 class LosingOnMysql(Mysql, Losing):

@@ -1,18 +1,10 @@
-"""What happens to a lock that a transaction keeps in a fork, a shutdown, idleness or a deadlock."""
+"""What happens to a lock that a transaction keeps in a fork, a shutdown or idleness."""
 
-import asyncio
-import threading
 from concurrent.futures import ThreadPoolExecutor
 
-import redis
-import redis.asyncio
-import sqlalchemy as sa
-from redis.exceptions import LockError
-
 from bank import DEPOSIT, Bank
-from leasehold import Busy, Lost, connect
-from leasehold.redis import AsyncLock, Lock
-from support import REDIS, TIMEOUT, until
+from leasehold import Lost
+from support import REDIS, TIMEOUT
 
 
 class Process(Bank):
@@ -131,65 +123,3 @@ class Process(Bank):
         _, errors = child.communicate(timeout=TIMEOUT)
         self.assertRegex(errors, r"\Alocks cannot follow this version of sqlalchemy.*merge.*\n\Z")
         self.assertEqual(self.balance(), 2)
-
-    def test_one_side_of_a_deadlock_commits_also_with_the_replacements_for_redis_py_s_lock(self):
-        """The waits take half a minute, so all kinds of deadlock run side by side."""
-        client, barrier = self.enterContext(redis.from_url(REDIS)), threading.Barrier(6)
-        engine = sa.create_engine(self.address, poolclass=sa.NullPool)
-        patient = self.enterContext(connect(self.url, prefix=self.id()))
-
-        def write(db, name):
-            db.execute(sa.text(f"INSERT INTO fences VALUES ('{name}', 1) ON CONFLICT DO NOTHING"))
-
-        def ours(name):
-            return self.locks.lock(name, wait=1 if name == "a" else TIMEOUT)
-
-        def theirs(name):
-            return Lock(client, name, client=patient)
-
-        def in_opposite_orders(lock, first, second):
-            with engine.begin() as db:
-                with lock(first):
-                    write(db, first)
-                barrier.wait()
-                with lock(second):
-                    pass
-
-        def name_then_row():
-            with engine.begin() as db:
-                with theirs("e"):
-                    write(db, "e")
-                    barrier.wait()
-                    until(lambda: self.locks.inspect("e").waiting)
-                write(db, "row")
-
-        async def row_then_name():
-            with engine.begin() as db:
-                write(db, "row")
-                barrier.wait()
-                async with AsyncLock(redis.asyncio.from_url(REDIS), "e", client=patient):
-                    pass
-
-        with ThreadPoolExecutor(6) as pool:
-            pairs = [(ours, *"ab"), (ours, *"ba"), (theirs, *"cd"), (theirs, *"dc")]
-            runs = [pool.submit(in_opposite_orders, *it) for it in pairs]
-            runs += [pool.submit(name_then_row), pool.submit(asyncio.run, row_then_name())]
-            try:
-                errors = [type(it.exception(3 * TIMEOUT)) for it in runs]
-                self.assertEqual(self.locks.list(), [])
-            finally:
-                self.locks.close()
-                patient.close()
-        none = type(None)
-        self.assertEqual(errors[:2] + errors[4:], [none, Busy, none, LockError])
-        self.assertIn(LockError, errors[2:4])
-
-    def test_without_a_kept_lock_the_replacement_keeps_its_place_beyond_the_default_wait(self):
-        patient = self.enterContext(connect(self.url, prefix=self.id()))
-        lock = Lock(self.enterContext(redis.from_url(REDIS)), "a", client=patient)
-        with ThreadPoolExecutor(2) as pool, self.locks.lock("a"):
-            first = pool.submit(lambda: lock.__enter__().__exit__())
-            until(lambda: self.locks.inspect("a").waiting)
-            self.assertRaises(Busy, self.locks.lock("a", wait=38).acquire)
-            self.assertFalse(first.done())
-        first.result()

@@ -2,6 +2,7 @@
 
 import contextvars
 import gc
+import itertools
 import os
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -15,8 +16,8 @@ from fastapi.testclient import TestClient
 from sqlalchemy.orm import Session
 
 from bank import DEPOSIT, MYSQL, Account, Bank
-from leasehold import Invalid, Lost
-from leasehold.fence import claim
+from leasehold import Invalid, Lost, _guard
+from leasehold.fence import Stale, claim, create_table
 from leasehold.testing import memory_store
 from projects import POSTGRES
 from support import until
@@ -154,24 +155,36 @@ class SqlAlchemy(Bank):
             self.locked(db.execute, sa.insert(Account).values(id=8, balance=0))
             self.assertFalse(self.is_free("a"))
 
-    def test_a_claim_lets_the_lock_end_with_its_block(self):
+    def test_claiming_and_plain_writers_store_every_update(self):
+        claims = itertools.cycle([True, False])
+
+        def post():
+            with Session(self.engine) as session, session.begin(), self.locks.lock("a") as guard:
+                if next(claims):
+                    claim(session, guard)
+                deposit(session)
+
+        self.assertEqual((self.contend(post), self.balance()), ([], 100))
+
+    def test_a_claim_under_a_lost_lock_fails_no_commit_on_sqlite(self):
+        with self.other_database().begin() as db:
+            create_table(db)
+            claim(db, {"a": 2**53})
+            with self.assertRaises(Stale), self.locks.lock("a") as guard:
+                self.lose()
+                claim(db, guard)
+
+    def test_a_claim_keeps_its_lock_as_any_write_does(self):
         with Session(self.engine) as session:
             for target in (lambda: session, session.connection):
                 for change in CHANGES[:3]:
                     with self.locks.lock("a") as guard:
                         claim(target(), guard)
                         change(session)
-                    self.assertTrue(self.is_free("a"))
+                    self.assertFalse(self.is_free("a"))
                     session.commit()
+                    self.assertTrue(self.is_free("a"))
         self.assertEqual(self.balance(), 6)
-
-    def test_a_write_to_the_program_s_own_table_of_fences_is_no_claim(self):
-        with self.engine.connect() as db:
-            db.execute(sa.text("ALTER TABLE fences RENAME COLUMN fence TO height"))
-            self.locked(
-                db.execute, sa.text("INSERT INTO fences (resource, height) VALUES ('a', 2)")
-            )
-            self.assertFalse(self.is_free("a"))
 
     def test_an_error_in_the_block_is_unchanged_and_keeps_the_lock(self):
         @dataclass(frozen=True)
@@ -451,6 +464,36 @@ class SqlAlchemy(Bank):
         with TestClient(app) as client:
             errors = self.contend(lambda: client.post("/").raise_for_status())
         self.assertEqual((errors, self.balance()), ([], 100))
+
+    def test_a_lock_in_a_def_dependency_of_fastapi_warns_once(self):
+        def block():
+            with self.locks.lock("a"):
+                yield
+
+        def by_hand():
+            guard = self.locks.lock("a").acquire()
+            yield
+            guard.release()
+
+        async def in_the_request_s_context():
+            async with self.locks.lock("a"):
+                yield
+
+        def unchecked():
+            with self.locks.lock("a", check_transaction=False):
+                yield
+
+        cases = {block: 1, by_hand: 1, in_the_request_s_context: 0, unchecked: 0}
+        for dependency, count in cases.items():
+            app = FastAPI(dependencies=[Depends(dependency)])
+            app.post("/")(lambda: None)
+            _guard._warn_of_unseen_writes.cache_clear()
+            with mock.patch("logging.Logger.warning") as warn, TestClient(app) as client:
+                for _ in range(2):
+                    client.post("/").raise_for_status()
+                self.elsewhere(self.locks.lock("a").acquire().release)
+            found = [it for it in warn.call_args_list if "commit inside the block" in it.args[0]]
+            self.assertEqual(len(found), count, dependency)
 
     def test_no_listener_is_added(self):
         with Session(self.engine) as session, self.locks.lock("a"):

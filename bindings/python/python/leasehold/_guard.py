@@ -1,16 +1,21 @@
 """A held lock."""
 
+import functools
 import json
 import warnings
 from datetime import UTC, datetime
 from typing import NoReturn, Self
+lazy import inspect
+lazy import logging
+lazy import traceback
 
 from . import _native
 from ._calls import is_exiting, wait, wait_async
 from ._canceller import Canceller
+from ._deadlocks import thread
 from ._errors import Invalid, Lost, checked
 from ._fence_sql import explain_idle_timeout
-from ._holds import Hold
+from ._holds import Hold, blocks
 from ._types import Duration, encode, string
 
 
@@ -33,6 +38,7 @@ class Guard:
         self._native, self._holds, self._names = native, holds, names
         self._canceller: Canceller | None = None
         self._released = False
+        thread.guards.add(self)
 
     @property
     def fencing_token(self) -> int:
@@ -159,6 +165,8 @@ class Guard:
         interrupted = isinstance(error, KeyboardInterrupt)
         if not (holds := self._holds):
             return [self._native.release(succeeded, interrupted)]
+        if holds[0] not in blocks.get() and self.held and _is_in_generator():
+            _warn_of_unseen_writes()
         releases = [call for it in holds if (call := it.leave(self._names, succeeded, interrupted))]
         if len(releases) < len(holds):
             self._native = self._native.outlive_block()
@@ -229,6 +237,20 @@ class Guard:
 
     def __repr__(self) -> str:
         return f"<leasehold.Guard {self.fencing_tokens} held={self.held}>"
+
+
+def _is_in_generator() -> bool:
+    flags = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+    return any(frame.f_code.co_flags & flags for frame, _ in traceback.walk_stack(None))
+
+
+@functools.cache
+def _warn_of_unseen_writes() -> None:
+    logging.getLogger("leasehold").warning(
+        "a lock's block in a generator ended in another context than it began in, as in a `def` "
+        "dependency of FastAPI, so the lock cannot wait for the writes made under it: commit "
+        "inside the block, or take the lock in the function that writes"
+    )
 
 
 def _yields_to_loss(error: BaseException | None) -> bool:

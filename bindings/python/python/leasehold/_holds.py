@@ -154,12 +154,6 @@ def take_again(client: _native.Client, names: Iterable[str]) -> dict[str, Hold]:
         return {it: hold for it in names if (hold := kept.get((client, it))) and hold.reopen(it)}
 
 
-def may_deadlock(client: _native.Client, name: str) -> bool:
-    """Whether the holder of `name` may be waiting for the caller's transaction."""
-    with mutex:
-        return (client, name) in kept or any(it.is_mine() for it in list(kept.values()))
-
-
 def _forget_parent() -> None:
     kept.clear()
     blocks.set(())

@@ -3,13 +3,15 @@
 import sys
 import threading
 from collections.abc import Mapping
+from functools import partial
 from types import FrameType
 from typing import Any
 
 from . import _native
 from ._calls import Wait, complete, has_running_loop, wait_async, wait_blocking
 from ._connection import Connection
-from ._errors import checked
+from ._deadlocks import blocked_loop, explain, wait_unless
+from ._errors import Busy, checked
 from ._guard import Guard, to_guard
 from ._holds import Hold, kept, take_again
 from ._hooks import install
@@ -65,9 +67,20 @@ class Lock:
             # Decorators and module-level locks are created before a test switches the store.
             client, native = self._connection.describe(*self._request)
         checks = self._checks and install()
-        if kept and (holds := take_again(client, self._reusable_names())):
-            return await self._resume(native, holds, wait, blocking)
-        granted = await wait(native.acquire(blocking))
+        try:
+            if kept and (holds := take_again(client, self._reusable_names())):
+                return await self._resume(native, holds, wait, blocking)
+            if (
+                blocking
+                and wait is wait_blocking
+                and has_running_loop()
+                and self._waits_without_limit()
+            ):
+                wait = partial(wait_unless, partial(blocked_loop, self._names()), wait, native)
+            granted = await wait(native.acquire(blocking))
+        except Busy as busy:
+            explain(busy)
+            raise
         return granted and to_guard(granted, client, checks, checks and self._is_reusable())
 
     async def _resume(
@@ -96,9 +109,18 @@ class Lock:
         return kind != "job" and not options.get("at_least")
 
     def _reusable_names(self) -> tuple[str, ...]:
+        return self._names() if self._is_reusable() else ()
+
+    def _names(self) -> tuple[str, ...]:
         kind, (names, *_), _ = self._request
-        found: Any = (names,) if kind == "candidate" else names
-        return found if self._is_reusable() else ()
+        found: Any = names if kind == "lock" else (names,)
+        return tuple(found)
+
+    def _waits_without_limit(self) -> bool:
+        """Whether it does so by default, and nobody has chosen a wait."""
+        kind, _, options = self._request
+        is_permit = bool(options.get("permits")) and self._connection.wait is None
+        return (is_permit or kind == "candidate") and options.get("wait") is None
 
     def __enter__(self) -> Guard:
         block = (sys._getframe(1), _task_or_thread())

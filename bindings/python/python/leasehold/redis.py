@@ -12,21 +12,21 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, ClassVar, Self
+from typing import ClassVar, Self
 from urllib.parse import unquote
 
 import redis
 import redis.asyncio
 from redis.exceptions import LockError, LockNotOwnedError
 
-from . import _native
-from ._calls import Wait, complete, wait_async, wait_blocking
+from ._calls import Wait, complete, has_running_loop, wait_async, wait_blocking
 from ._client import Client
 from ._connection import test_stores
+from ._deadlocks import blocked_loop, is_kept, wait_unless
 from ._errors import Busy, Error, Invalid, Lost, Unavailable
 from ._guard import Guard
-from ._holds import may_deadlock
-from ._hooks import install
+from ._holds import Hold, kept, mutex
+from ._hooks import in_transaction, install
 from ._redis_clients import client_for
 from ._types import AdoptOptions, Holder, LockOptions
 
@@ -103,9 +103,9 @@ class _Base:
         limit = self.blocking_timeout if limit is None else limit
         limit = limit if (self.blocking if blocking is None else blocking) else 0
         default = self._own_client._connection.wait if self._own_client else None
-        default = math.inf if default is None else default
+        chosen = default if limit is None else max(limit, 0)
         options = LockOptions(check_transaction=self._check_transaction)
-        options["wait"] = default if limit is None else max(limit, 0)
+        options["wait"] = math.inf if chosen is None else chosen
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout
         elif self.timeout:
@@ -113,36 +113,43 @@ class _Base:
         with _redis_errors(self.name), suppress(Busy):
             lock = self._client.lock(self.name, **options)
             wait: Wait = wait_async if self._is_async else wait_blocking
-            if options["wait"] == math.inf and install():
-                wait = partial(self._wait_unless_deadlocked, wait, *lock._native)
+            if chosen is None and (install() or has_running_loop()):
+                deadlock = partial(self._deadlock, time.monotonic())
+                wait = partial(wait_unless, deadlock, wait, lock._native[1])
             guard = await lock._acquire(wait, blocking=True)
             self._set_guard(guard)
             self.local.expires_at = time.monotonic() + guard.ttl
             return True
         return False
 
-    async def _wait_unless_deadlocked(
-        self, wait: Wait, client: _native.Client, lock: _native.Lock, call: _native.Call
-    ) -> Any:
-        """It raises, because callers ignore the result of an `acquire` that has no limit."""
-        try:
-            while await wait(lock.overdue(call)):
-                if may_deadlock(client, self.name):
-                    message = (
-                        "gave up waiting, because a lock that lasts until its transaction ends may "
-                        "be deadlocked with this one: take several locks in one order, or pass "
-                        "blocking_timeout"
-                    )
-                    raise _error(LockError, message, self.name)
-            return await wait(call)
-        except BaseException:
-            call.cancel()
-            raise
+    def _deadlock(self, began: float) -> Exception | None:
+        """An error, because callers ignore the result of an `acquire` that has no limit."""
+        if time.monotonic() - began < (self.timeout or 0):
+            return None
+        with mutex:
+            keeps_a_lock = any(map(Hold.is_mine, list(kept.values())))
+        if is_kept(self.name):
+            cause = "a transaction of this process keeps the lock until it ends: commit first"
+        elif keeps_a_lock or any(it() for it in in_transaction):
+            cause = "the holder may be waiting for the caller's open transaction: commit first"
+        elif not self._is_async and blocked_loop([self.name]):
+            cause = "this call has blocked the holder's event loop: use AsyncLock"
+        else:
+            return None
+        message = f"gave up waiting, because {cause}, or pass blocking_timeout"
+        return _error(LockError, message, self.name)
 
     async def _release(self) -> None:
         guard = self._acquired("release")
         self._set_guard(None)
-        await self._call(guard.release, guard.release_async)
+        holds = guard._holds
+        try:
+            await self._call(guard.release, guard.release_async)
+        except LockNotOwnedError:
+            # As with redis-py, a caller that ignores this error can still commit.
+            for hold in holds:
+                hold.detach()
+            raise
 
     async def _into_lease(self) -> str:
         guard = self._acquired("hand over")
