@@ -273,12 +273,10 @@ fn the_shell_examples_of_the_readme_run() {
         token.is_some_and(|it| it.parse::<u64>().is_ok()),
         "{said:?}"
     );
-    // A host whose clock is six hours behind UTC.
+    // Berlin's offset depends on the date, so take a zone that is always six hours behind UTC.
     let schedule = due_minutes_ago(6 * 60);
-    fs::create_dir_all(store.path().join("zoneinfo/Etc")).unwrap();
-    symlink("zoneinfo/Etc/GMT+6", store.path().join("localtime")).unwrap();
     let jobs = between("```sh\n", "```").replace("./", "echo ");
-    let jobs = jobs.replace("/usr/share/", "").replace("/etc/", "");
+    let jobs = jobs.replace("Europe/Berlin", "Etc/GMT+6");
     let jobs = jobs.replace("0 6 * * 1-5", &schedule);
     let said = shell(&store, &jobs.repeat(2)).end();
     let (ran, table): (Vec<_>, Vec<_>) = said.stdout.lines().partition(|it| it.contains(".sh"));
