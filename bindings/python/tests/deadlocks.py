@@ -144,6 +144,7 @@ class Deadlocks(Django):
             theirs,
             after_django,
             lambda: in_django(blocking_timeout=math.inf),
+            lambda: in_django(check_transaction=False),
             lambda: in_django(timeout=2 * 24 * 60 * 60),
             lambda: in_sqlalchemy(sa.Connection.commit),
             lambda: in_sqlalchemy(isolation_level="AUTOCOMMIT"),

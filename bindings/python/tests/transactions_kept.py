@@ -1,12 +1,13 @@
 """A Django transaction takes its lock again, loses it, claims, or reads an older snapshot."""
 
 import itertools
+import pickle
 from contextlib import closing, nullcontext, suppress
 from unittest import mock
 
 import celery
 import redis
-from django.db import connections, transaction
+from django.db import DatabaseError, connections, transaction
 from redis.exceptions import LockNotOwnedError
 
 import leasehold.redis
@@ -157,6 +158,13 @@ class Losing(Django):
             self.locked_deposit()
             self.lose()
         self.assertEqual(raised.exception.lock, "a")
+        self.assertIsInstance(raised.exception, DatabaseError)
+        results = celery.Celery().backend
+        for copy in (
+            pickle.loads(pickle.dumps(raised.exception)),
+            results.exception_to_python(results.prepare_exception(raised.exception, "json")),
+        ):
+            self.assertEqual((type(copy), copy.args), (Lost, raised.exception.args))
 
     def test_the_redis_py_class_fails_no_commit_after_it_has_reported_the_loss(self):
         client = self.enterContext(redis.from_url(REDIS))
@@ -176,6 +184,9 @@ class Losing(Django):
         with self.assertRaises(Lost), self.atomic():
             pay(is_slow=False)
             self.lose()
+        with self.assertRaises(Lost), self.atomic():
+            self.locked_deposit(ttl=1)
+            pay()
         self.assertEqual(self.balance(), 3)
 
     def test_a_commit_inside_the_block_is_not_checked(self):

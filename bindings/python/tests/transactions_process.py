@@ -111,6 +111,13 @@ class Process(Bank):
             """)
         self.assertEqual(self.finish(child), "1\n")
 
+    def test_a_program_that_has_only_imported_django_is_in_no_transaction(self):
+        child = self.start("""
+            with locks.lock("a"):
+                print([it() for it in leasehold._hooks.in_transaction])
+            """, first="import django.db")  # fmt: skip
+        self.assertEqual(self.finish(child), "[False, False]\n")
+
     def test_locks_work_with_one_warning_if_a_framework_has_changed(self):
         child = self.start("""
             import sqlalchemy.orm

@@ -40,7 +40,7 @@ def blocked_loop(names: Collection[str]) -> Busy | None:
     name = next((it for it in names if it in held or is_kept(it)), None)
     if name is None or not has_running_loop():
         return None
-    busy = Busy(f"lock {name!r} is held by a task on the event loop that this call has blocked")
+    busy = Busy(f"lock {name!r} is held in this process, whose event loop this call has blocked")
     busy.lock, busy.retryable = name, True
     return with_hint(busy, "in an async function, use `async with` or `await acquire_async()`")
 

@@ -40,6 +40,8 @@ class Hold:
     """The transactions that have written under it, and have not ended."""
     block_ends = 0
     """How many of its blocks have ended before their transactions."""
+    redis_py_blocks = 0
+    """How many of its blocks were those of the class for redis-py."""
     _notes: dict[Callable[[Hold, Any], None], Any] | None = None
     _kept: frozenset[str] = frozenset()
     """Its names in `kept`."""

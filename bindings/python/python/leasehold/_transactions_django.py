@@ -4,27 +4,18 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
+from django.conf import settings
 from django.db import DatabaseError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 from django.db.transaction import Atomic, get_connection
 
-from . import _errors
+from ._errors import copy
 from ._holds import kept, open_holds
 from ._hooks import in_transaction, wrap
 from ._transactions import Statement, Transaction, Transactions, await_releases
 
 _transactions = Transactions(Transaction)
-
-
-# A failed commit raises a `DatabaseError`. After any other error, django-cacheops would consider
-# the transaction open, and the thread would never invalidate its cache again.
-class Lost(_errors.Lost, DatabaseError):  # type: ignore[misc]
-    pass
-
-
-class Invalid(_errors.Invalid, DatabaseError):  # type: ignore[misc]
-    pass
 
 
 def _is_transactional(connection: Any) -> bool:
@@ -69,18 +60,24 @@ def _text(sql: Any, cursor: Any) -> str:
 
 
 def _is_in_transaction() -> bool:
-    connected = (it for it in connections.all(initialized_only=True) if it.connection)
-    return any(map(_is_transactional, connected))
+    used = connections.all(initialized_only=True) if settings.configured else ()
+    return any(it.connection and _is_transactional(it) for it in used)
 
 
 def _commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
     """The `on_commit` hooks run after this. If it fails, a rollback or a close follows."""
     if (transaction := _transactions.find(connection)) and (error := transaction.error()):
         connection.rollback()
-        raise _errors.copy(error, Lost if isinstance(error, _errors.Lost) else Invalid)
+        raise copy(error, _with_database_error(type(error)))
     method(connection, *args, **kwargs)
     if transaction:
         await_releases(_transactions.end(connection, committed=True))
+
+
+def _with_database_error(kind: type[Exception]) -> type[Exception]:
+    """After any other error in a commit, django-cacheops stops invalidating for that thread."""
+    as_kind = {"__module__": kind.__module__, "__reduce__": lambda it: (kind, it.args, vars(it))}
+    return type(kind.__name__, (kind, DatabaseError), as_kind)
 
 
 def _set_autocommit(

@@ -130,7 +130,7 @@ class _Base:
             keeps_a_lock = any(map(Hold.is_mine, list(kept.values())))
         if is_kept(self.name):
             cause = "a transaction of this process keeps the lock until it ends: commit first"
-        elif keeps_a_lock or any(it() for it in in_transaction):
+        elif keeps_a_lock or (self._check_transaction and any(it() for it in in_transaction)):
             cause = "the holder may be waiting for the caller's open transaction: commit first"
         elif not self._is_async and blocked_loop([self.name]):
             cause = "this call has blocked the holder's event loop: use AsyncLock"
@@ -142,13 +142,15 @@ class _Base:
     async def _release(self) -> None:
         guard = self._acquired("release")
         self._set_guard(None)
-        holds = guard._holds
+        for hold in (holds := guard._holds):
+            hold.redis_py_blocks += 1
         try:
             await self._call(guard.release, guard.release_async)
         except LockNotOwnedError:
             # As with redis-py, a caller that ignores this error can still commit.
             for hold in holds:
-                hold.detach()
+                if hold.redis_py_blocks == hold.block_ends:
+                    hold.detach()
             raise
 
     async def _into_lease(self) -> str:
