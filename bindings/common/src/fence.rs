@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::{
     failure::{Failure, Result},
     fork::lock,
+    guard::Guard,
     options::{Language, Options},
 };
 
@@ -24,19 +25,20 @@ pub struct Steps(Mutex<sql::Steps>);
 impl Steps {
     /// Validates a claim, with the user's `options`.
     pub fn claim(language: Language, request: &str, options: &str) -> Result<Self> {
-        let options = Options::parse(language, options, &["check_isolation", "idle_timeout"])?;
-        let request = parse(request)?;
-        let ttl = request["ttl"].as_f64();
-        let ttl = ttl.and_then(|millis| Duration::try_from_secs_f64(millis / 1000.0).ok());
-        let request = Request {
-            dialect: dialect(request["dialect"].as_str().unwrap_or_default())?,
-            tokens: tokens(&request["tokens"])?,
-            idle_timeout: IdleTimeout::of(options.duration("idle_timeout")?, ttl),
-            is_fresh: request["isFresh"] == true,
-            check_isolation: options.flag("check_isolation")?.unwrap_or(true),
-            hints: hints(language),
-        };
+        let request = request_of(language, &parse(request)?, options)?;
         Ok(Self(Mutex::new(request.steps())))
+    }
+
+    /// The steps before the work of a call that locks and commits under `guard`, or those after it.
+    pub fn transaction(guard: &Guard, request: &str, options: &str) -> Result<Self> {
+        let fields = parse(request)?;
+        let request = request_of(guard.language(), &fields, options)?;
+        let transaction = guard.transaction(request)?;
+        let transaction = transaction.restartable(fields["canRestart"] == true);
+        Ok(Self(Mutex::new(match fields["isAfterWork"] == true {
+            true => transaction.check(),
+            false => transaction.claim(),
+        })))
     }
 
     /// Creates the table `fences` unless it exists.
@@ -49,17 +51,35 @@ impl Steps {
         let outcome = parse(outcome)?;
         let columns = outcome["row"].as_array().into_iter().flatten();
         let row: Row = columns.map(|it| it.as_str().map(Into::into)).collect();
-        let result = outcome["error"].as_str().map_or(Ok(row), Err);
+        let result = outcome["error"]
+            .as_str()
+            .map_or(Ok(row), |it| Err(it.to_owned()));
         let mut steps = lock(&self.0);
         steps.set_in_transaction(outcome["inTransaction"].as_bool());
-        let step = match steps.advance(result, ToString::to_string) {
+        let step = match steps.advance(result, String::clone) {
+            Ok(Some(it)) if it.restarts => it.sql.to_lowercase().into(),
             Ok(Some(it)) => json!([it.sql, it.values.into_iter().map(value).collect::<Value>()]),
             Ok(None) => "done".into(),
             Err(Stop::Failed(_)) => "rethrow".into(),
             Err(Stop::Refused(error)) => return Err(refusal(&error)),
+            Err(Stop::Busy(error)) => return Err(error.into()),
         };
         Ok(step.to_string())
     }
+}
+
+fn request_of(language: Language, request: &Value, options: &str) -> Result<Request> {
+    let options = Options::parse(language, options, &["check_isolation", "idle_timeout"])?;
+    let ttl = request["ttl"].as_f64();
+    let ttl = ttl.and_then(|millis| Duration::try_from_secs_f64(millis / 1000.0).ok());
+    Ok(Request {
+        dialect: dialect(request["dialect"].as_str().unwrap_or_default())?,
+        tokens: tokens(&request["tokens"])?,
+        idle_timeout: IdleTimeout::of(options.duration("idle_timeout")?, ttl),
+        is_fresh: request["isFresh"] == true,
+        check_isolation: options.flag("check_isolation")?.unwrap_or(true),
+        hints: hints(language),
+    })
 }
 
 fn parse(json: &str) -> Result<Value> {

@@ -4,10 +4,13 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Waker},
-    time::UNIX_EPOCH,
+    time::{Duration, UNIX_EPOCH},
 };
 
-use leasehold::{JobEnding, Mode};
+use leasehold::{
+    JobEnding, Mode,
+    fence::sql::{LockedTransaction, Request},
+};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -19,7 +22,7 @@ use crate::{
     events::{Event, Timeline},
     failure::{Failure, Result},
     fork::{ProcessLocal, lock},
-    options::Options,
+    options::{Language, Options},
 };
 
 mod grant;
@@ -36,6 +39,8 @@ pub struct Guard {
     ttl: f64,
     is_renewed: bool,
     occurrence: Option<f64>,
+    /// The wait that the lock was asked with, which also limits the claim of its transaction.
+    pub(crate) wait: Option<Duration>,
 }
 
 /// How the work under a guard ended, for a job's record.
@@ -80,6 +85,7 @@ impl Guard {
                 listeners: Mutex::default(),
             })))),
             is_renewed,
+            wait: None,
         }
     }
 
@@ -148,6 +154,21 @@ impl Guard {
         let is_alone = |mode| matches!(mode, Mode::Exclusive | Mode::Permit { limit: 1, .. });
         self.held()
             .is_ok_and(|held| held.each().all(|it| is_alone(it.mode())))
+    }
+
+    pub(crate) fn language(&self) -> Language {
+        self.client.language
+    }
+
+    /// The transaction of a call that locks and commits. Fails unless the lock is held.
+    pub(crate) fn transaction(&self, request: Request) -> Result<LockedTransaction> {
+        self.check()?;
+        let connection = self.client.own_connection();
+        let client = connection.as_ref().and_then(|it| it.lazy.connected());
+        let client = client.ok_or_else(Failure::closed)?;
+        let ttl = self.held()?.grant.first().ttl().get();
+        let transaction = LockedTransaction::new(request, client, ttl, self.wait);
+        Ok(transaction.exclusive(self.is_exclusive()))
     }
 
     /// The validity left, in the host's unit; zero unless the lock is held.

@@ -83,7 +83,7 @@ impl Client {
     {
         let client = Arc::clone(self);
         self.call(move |it| async move {
-            let is_renewed = request.renew != Some(Renew::Never);
+            let (is_renewed, wait) = (request.renew != Some(Renew::Never), request.wait);
             let timeline = it.sink.upgrade();
             let timeline = timeline.map(|sink| Timeline::begin(sink, request.names()));
             let outcome = SINK
@@ -91,7 +91,8 @@ impl Client {
                 .await;
             match (outcome, timeline) {
                 (Ok(Outcome::Granted(grant)), timeline) => {
-                    let guard = Guard::new(client, grant, is_renewed, timeline);
+                    let mut guard = Guard::new(client, grant, is_renewed, timeline);
+                    guard.wait = wait;
                     Ok(Output::Guard(guard))
                 }
                 (Ok(Outcome::Declined(reason)), Some(timeline)) => {

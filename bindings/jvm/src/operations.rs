@@ -149,6 +149,10 @@ fn on_guard(guard: &Guard, request: &[&str]) -> Reply {
         ["progress"] => return Ok(guard.progress().map(|()| None)?),
         ["holdAtLeast", options] => return Ok(guard.hold_at_least(options).map(|()| None)?),
         ["remaining"] => return Ok(Some(guard.remaining().to_string())),
+        ["transaction", request, options] => {
+            let steps = Steps::transaction(guard, request, options)?;
+            return added(Object::Steps(Arc::new(steps)));
+        }
         ["release", "SUCCEEDED"] => guard.release(Ending::Succeeded),
         ["release", "FAILED"] => guard.release(Ending::Failed),
         ["release", "INTERRUPTED"] => guard.release(Ending::Interrupted),

@@ -60,6 +60,12 @@ impl Host {
     }
 
     #[napi(catch_unwind)]
+    pub fn transaction(&self, guard: Key, request: String, options: String) -> Result<Steps> {
+        let steps = |it: &Guard| common::Steps::transaction(it, &request, &options);
+        self.1.guard(guard, steps)?.map(Steps).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
     pub fn create_table(&self, dialect: String) -> Result<Steps> {
         let steps = common::Steps::create_table(&dialect);
         steps.map(Steps).map_err(throw)

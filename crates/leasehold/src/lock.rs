@@ -36,7 +36,7 @@ use crate::{
 #[derive(Clone, Debug)]
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct Lock {
-    terms: Terms,
+    pub(crate) terms: Terms,
 }
 
 impl Client {

@@ -44,7 +44,7 @@ const MIN_PROBE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct MultiLock {
-    terms: Terms,
+    pub(crate) terms: Terms,
 }
 
 impl Client {

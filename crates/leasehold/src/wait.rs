@@ -21,6 +21,22 @@ impl LockRequest {
     }
 }
 
+impl Client {
+    /// How long the claim of a lock with this `ttl` and `wait` waits for an earlier transaction. It
+    /// is at least the default wait, because a short one is meant for holders, not for a commit.
+    pub(crate) fn claim_wait(&self, ttl: Duration, wait: Option<Duration>) -> Duration {
+        let defaults = self.defaults();
+        let chosen = wait.or(defaults.wait).unwrap_or_default();
+        chosen.max(default_limit(ttl, &defaults.jitter))
+    }
+}
+
+fn default_limit(lifetime: Duration, random: &Random) -> Duration {
+    let base = lifetime.clamp(DEFAULT, LONGEST_WAIT);
+    let thousandths = 100 + (random.dice() % 101) as u32;
+    base + base * thousandths / 1000
+}
+
 /// The wait of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wait {
@@ -61,10 +77,8 @@ impl Wait {
     /// The default wait. It outlasts a holder whose lock survives its crash by `lifetime`, and its
     /// jitter lets one side of a deadlock fail first, so that the other can go on.
     pub(crate) fn outlasting(lifetime: Duration, request: &LockRequest, random: &Random) -> Self {
-        let base = lifetime.clamp(DEFAULT, LONGEST_WAIT);
-        let thousandths = 100 + (random.dice() % 101) as u32;
         Self {
-            limit: base + base * thousandths / 1000,
+            limit: default_limit(lifetime, random),
             no_limit: Some(request.no_limit),
         }
     }

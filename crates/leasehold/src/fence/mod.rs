@@ -89,6 +89,8 @@ mod transaction;
 
 pub use error::{Error, Result};
 pub use pass::Pass;
+#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
+pub use transaction::Lockable;
 
 /// The script of the Redis fence, which the packages send with their users' clients.
 #[doc(hidden)]

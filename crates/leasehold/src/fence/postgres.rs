@@ -25,11 +25,10 @@ use tokio_postgres::{
 };
 
 use super::{
-    Error, Pass, Result,
-    sql::{self, Dialect, POSTGRES, Row, Statement, Steps, Stop, Value},
-    transaction::{check, release, while_held},
+    Error, Lockable, Pass, Result,
+    sql::{self, Dialect, Row, Statement, Steps, Stop, Value},
+    transaction::{Held, failure},
 };
-use crate::{Guard, Lock};
 
 /// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
@@ -44,15 +43,19 @@ pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
     Ok(drive(client, Dialect::Postgres.create_table()).await?)
 }
 
-/// Takes `lock`, begins a transaction, claims the lock's name, runs `work`, commits and releases.
+/// Takes `lock`, begins a transaction, claims the lock's names, runs `work`, commits and releases.
+/// `work` gets a [`Guard`](crate::Guard), or for a multi-lock a [`MultiGuard`](crate::MultiGuard).
+///
+/// The claim waits for an earlier holder's open transaction, and then fails as `Busy`. It waits as
+/// long as the lock does, but at least for the default wait, unless the database is stricter.
 ///
 /// If `work` fails, the transaction is rolled back. If the lock is lost before the commit, `work` is
-/// dropped as in [`Lock::run`], and the transaction is rolled back too. Once the commit has
+/// dropped as in [`Lock::run`](crate::Lock::run), and the transaction is rolled back too. Once the commit has
 /// succeeded, so does the call, even if the lock was lost meanwhile or its release fails.
 ///
 /// # Errors
 ///
-/// The work's own, those of [`Lock::acquire`] and of [`claim`], and [`Error::Lost`]. After each of
+/// The work's own, those of [`Lock::acquire`](crate::Lock::acquire) and of [`claim`], and [`Error::Lost`]. After each of
 /// them, nothing was committed. The driver's error can come from the commit, whose outcome is
 /// unknown if the connection has failed.
 ///
@@ -60,28 +63,32 @@ pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
 ///
 /// The lock is released in the background. The transaction is rolled back, unless its commit was
 /// already sent.
-pub async fn transaction<T, E, F>(lock: &Lock, client: &mut Client, work: F) -> Result<T, E>
+pub async fn transaction<L, T, E, F>(lock: &L, client: &mut Client, work: F) -> Result<T, E>
 where
+    L: Lockable,
     E: From<crate::Error> + From<Error> + From<tokio_postgres::Error>,
-    F: AsyncFnOnce(&mut Transaction<'_>, &Guard) -> Result<T, E>,
+    F: AsyncFnOnce(&mut Transaction<'_>, &L::Guard) -> Result<T, E>,
 {
-    let guard = lock.acquire().await?;
+    let held = Held::acquire(lock).await?;
     let outcome = async {
-        let name = guard.name().as_str();
-        let mut claimed = claim(client, name, &guard).await?;
-        let done = while_held(&guard, work(&mut claimed.transaction, &guard)).await??;
-        let mark = (claimed.query_typed_opt(POSTGRES.seen, &[(&name, Type::TEXT)])).await?;
-        check(&guard, mark.map(|row| row.try_get(0)).transpose()?)?;
-        claimed.commit().await?;
+        let statements = || held.statements(Dialect::Postgres);
+        let mut tx = client.transaction().await.map_err(Error::store)?;
+        let claimed = held.run(drive(&tx, statements().claim())).await?;
+        claimed.map_err(failure::<E>)?;
+        held.check()?;
+        let done = held.run(work(&mut tx, L::guard_of(&held.guard))).await??;
+        (drive(&tx, statements().check()).await).map_err(failure::<E>)?;
+        held.check()?;
+        tx.commit().await?;
         Ok(done)
     }
     .await;
-    release(guard).await;
+    held.release().await;
     outcome
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
-/// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
+/// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`](crate::Guard), the
 /// server ends it, and the connection, when it hears nothing for the pass's
 /// [idle timeout](Pass::with_idle_timeout).
 ///
@@ -187,6 +194,10 @@ async fn run(
     client: &(impl GenericClient + Sync),
     statement: Statement,
 ) -> Result<Row, tokio_postgres::Error> {
+    if statement.restarts {
+        let restart = format!("{}; BEGIN", statement.sql);
+        return client.batch_execute(&restart).await.map(|()| Row::new());
+    }
     // With the types given, the statement needs no round trip to prepare it.
     let values: Vec<_> = statement.values.iter().map(typed).collect();
     let rows = client.query_typed(&statement.sql, &values).await?;

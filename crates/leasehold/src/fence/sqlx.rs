@@ -29,15 +29,14 @@ use std::{
 use leasehold_core::FencingToken;
 use sqlx::{
     AssertSqlSafe, ColumnIndex, Connection, Database, Decode, Encode, Executor, IntoArguments,
-    Pool, Transaction, Type, pool::PoolConnection,
+    Pool, Row as _, Transaction, Type, pool::PoolConnection,
 };
 
 use super::{
-    Error, Pass, Result,
+    Error, Lockable, Pass, Result,
     sql::{self, Dialect, IdleTimeout, Row, Statement, Steps, Stop, Value},
-    transaction::{check, release, while_held},
+    transaction::{Held, failure},
 };
-use crate::{Guard, Lock};
 
 /// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
@@ -62,17 +61,21 @@ where
     Ok(())
 }
 
-/// Takes `lock`, begins a transaction, claims the lock's name, runs `work`, commits and releases.
+/// Takes `lock`, begins a transaction, claims the lock's names, runs `work`, commits and releases.
+/// `work` gets a [`Guard`](crate::Guard), or for a multi-lock a [`MultiGuard`](crate::MultiGuard).
+///
+/// The claim waits for an earlier holder's open transaction, and then fails as `Busy`. It waits as
+/// long as the lock does, but at least for the default wait, unless the database is stricter.
 ///
 /// If `work` fails, the transaction is rolled back. If the lock is lost before the commit, `work` is
-/// dropped as in [`Lock::run`], and the transaction is rolled back too. Once the commit has
+/// dropped as in [`Lock::run`](crate::Lock::run), and the transaction is rolled back too. Once the commit has
 /// succeeded, so does the call, even if the lock was lost meanwhile or its release fails.
 ///
 /// It takes a connection from `pool` only once it has the lock, so waiters do not exhaust the pool.
 ///
 /// # Errors
 ///
-/// The work's own, those of [`Lock::acquire`] and of [`claim`], and [`Error::Lost`]. After each of
+/// The work's own, those of [`Lock::acquire`](crate::Lock::acquire) and of [`claim`], and [`Error::Lost`]. After each of
 /// them, the transaction is rolled back. The driver's error can come from the commit, whose outcome
 /// is unknown if the connection has failed. If the work ignores a deadlock on MySQL, the call fails,
 /// but the work's later statements have run outside the transaction.
@@ -81,10 +84,11 @@ where
 ///
 /// The lock is released in the background. The transaction is rolled back, unless its commit was
 /// already sent.
-pub async fn transaction<DB, T, E, F>(lock: &Lock, pool: &Pool<DB>, work: F) -> Result<T, E>
+pub async fn transaction<L, DB, T, E, F>(lock: &L, pool: &Pool<DB>, work: F) -> Result<T, E>
 where
+    L: Lockable,
     E: From<crate::Error> + From<Error> + From<sqlx::Error>,
-    F: AsyncFnOnce(&mut DB::Connection, &Guard) -> Result<T, E>,
+    F: AsyncFnOnce(&mut DB::Connection, &L::Guard) -> Result<T, E>,
     DB: Database<Arguments: IntoArguments<DB>>,
     for<'e> &'e mut DB::Connection: Executor<'e, Database = DB>,
     for<'q> &'q str: Encode<'q, DB> + Type<DB>,
@@ -92,31 +96,35 @@ where
     usize: ColumnIndex<DB::Row>,
 {
     let dialect = dialect::<DB>()?;
-    let guard = lock.acquire().await?;
+    let held = Held::acquire(lock).await?;
     let outcome = async {
-        let name = guard.name().as_str();
+        let pass = held.pass();
+        let begin = begin(dialect, &pass);
         let mut borrowed = Borrowed {
             connection: pool.acquire().await?,
             closes: dialect == Dialect::Mysql,
         };
-        let mut claimed = claim(&mut *borrowed.connection, name, &guard).await?;
-        let worked = while_held(&guard, work(&mut claimed.transaction, &guard)).await?;
-        let done = match worked {
+        let mut claimed = Claimed::<DB>::begin(&mut borrowed.connection, dialect, &pass).await?;
+        let tx = &mut *claimed.transaction;
+        let steps = held.statements(dialect).claim();
+        (held.run(drive(&mut *tx, steps, &begin)).await?).map_err(failure::<E>)?;
+        held.check()?;
+        let done = match held.run(work(&mut *tx, L::guard_of(&held.guard))).await? {
             Ok(done) => done,
             Err(error) => {
                 borrowed.closes &= claimed.rollback().await.is_err();
                 return Err(error);
             }
         };
-        let seen = sqlx::query_scalar(dialect.statements().seen).bind(name);
-        let mark = seen.fetch_optional(&mut *claimed.transaction).await?;
-        check(&guard, mark)?;
+        let steps = held.statements(dialect).check();
+        drive(tx, steps, &begin).await.map_err(failure::<E>)?;
+        held.check()?;
         claimed.commit().await?;
         borrowed.closes = false;
         Ok(done)
     }
     .await;
-    release(guard).await;
+    held.release().await;
     outcome
 }
 
@@ -136,7 +144,7 @@ impl<DB: Database> Drop for Borrowed<DB> {
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and
-/// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`], the
+/// writing. Other claims of the resource wait until it ends. With the pass of a [`Guard`](crate::Guard), the
 /// server ends it, and the connection, when it hears nothing for the pass's
 /// [idle timeout](Pass::with_idle_timeout); not so SQLite.
 ///
@@ -163,18 +171,13 @@ where
     usize: ColumnIndex<<C::Database as Database>::Row>,
 {
     let pass = pass.into();
-    let token = pass.for_resource(resource)?;
+    pass.for_resource(resource)?;
     let dialect = dialect::<C::Database>()?;
     let begin = begin(dialect, &pass);
-    let begun = connection.begin_with(AssertSqlSafe(begin.clone())).await;
-    let mut claimed = Claimed {
-        transaction: begun.map_err(cannot_begin)?,
-        token,
-        lift: pass.idle_timeout().and(dialect.statements().lift),
-    };
+    let mut claimed = Claimed::<C::Database>::begin(connection, dialect, &pass).await?;
     for _ in 0..sql::ATTEMPTS {
         let steps = sql::claim(dialect, resource, &pass);
-        let outcome = match drive(&mut *claimed.transaction, steps).await {
+        let outcome = match drive(&mut *claimed.transaction, steps, &begin).await {
             Err(Stop::Failed(error)) if begins_again(&error) => {
                 let begin = AssertSqlSafe(format!("ROLLBACK; {begin}"));
                 let begun = claimed.transaction.execute(begin).await;
@@ -210,7 +213,12 @@ fn begin(dialect: Dialect, pass: &Pass) -> String {
     }
 }
 
-async fn drive<C>(connection: &mut C, mut steps: Steps) -> Result<(), Stop<sqlx::Error>>
+/// Runs `steps`. A restart sends `begin`.
+async fn drive<C>(
+    connection: &mut C,
+    mut steps: Steps,
+    begin: &str,
+) -> Result<(), Stop<sqlx::Error>>
 where
     C: Connection<Database: Database<Connection = C>>,
     for<'e> &'e mut C: Executor<'e, Database = C::Database>,
@@ -220,16 +228,30 @@ where
     usize: ColumnIndex<<C::Database as Database>::Row>,
 {
     let mut outcome = Ok(Row::new());
-    while let Some(Statement { sql, values }) = steps.advance(outcome, describe)? {
-        let mut query = sqlx::query_scalar(AssertSqlSafe(sql));
-        for value in &values {
-            query = match value {
-                Value::Text(text) | Value::Bytes(text) => query.bind(text.as_str()),
-                Value::Number(number) => query.bind(*number),
-            };
-        }
-        let mark = query.fetch_optional(&mut *connection).await;
-        outcome = mark.map(|it| it.map(sql::row).unwrap_or_default());
+    while let Some(Statement {
+        sql,
+        values,
+        restarts,
+    }) = steps.advance(outcome, describe)?
+    {
+        let found = if restarts {
+            let restart = AssertSqlSafe(format!("{sql}; {begin}"));
+            connection.execute(restart).await.map(|_| None)
+        } else if values.is_empty() {
+            // As text, because MySQL cannot prepare every statement.
+            connection.fetch_optional(AssertSqlSafe(sql)).await
+        } else {
+            let mut query = sqlx::query(AssertSqlSafe(sql));
+            for value in &values {
+                query = match value {
+                    Value::Text(text) | Value::Bytes(text) => query.bind(text.as_str()),
+                    Value::Number(number) => query.bind(*number),
+                };
+            }
+            query.fetch_optional(&mut *connection).await
+        };
+        let number = found.and_then(|row| row.map(|it| it.try_get(0)).transpose());
+        outcome = number.map(|it| it.map(sql::row).unwrap_or_default());
     }
     Ok(())
 }
@@ -241,6 +263,24 @@ pub struct Claimed<'c, DB: Database> {
     token: FencingToken,
     /// What lifts the limit on silence, where it would outlast the transaction.
     lift: Option<&'static str>,
+}
+
+impl<'c, DB: Database> Claimed<'c, DB> {
+    /// Begins the transaction in which the caller then claims.
+    async fn begin(
+        connection: &'c mut DB::Connection,
+        dialect: Dialect,
+        pass: &Pass,
+    ) -> Result<Self> {
+        let begun = connection
+            .begin_with(AssertSqlSafe(begin(dialect, pass)))
+            .await;
+        Ok(Self {
+            transaction: begun.map_err(cannot_begin)?,
+            token: pass.fencing_token(),
+            lift: pass.idle_timeout().and(dialect.statements().lift),
+        })
+    }
 }
 
 impl<DB: Database> Claimed<'_, DB>

@@ -1,33 +1,131 @@
 //! What the `transaction` functions of the drivers share.
 
-use std::pin::pin;
+use std::{error::Error as StdError, ops::Deref, pin::pin};
 
-use super::{Error, Result};
-use crate::{ErrorKind, Guard, run};
+use self::sealed::Sealed;
+use super::{
+    Error, Pass, Result,
+    sql::{self, Dialect, LockedTransaction, Stop},
+};
+use crate::{Client, ErrorKind, Guard, Lock, LockRequest, MultiGuard, MultiLock, run};
 
-/// Runs `work` until it ends, or until the lock is lost, as [`Guard::run`] does.
-pub(super) async fn while_held<T>(guard: &Guard, work: impl Future<Output = T>) -> Result<T> {
-    run::supervise(guard, pin!(work)).await.ok_or_else(|| {
-        let lost = guard.check().err();
-        Error::Lost(lost.unwrap_or_else(|| crate::Error::new(ErrorKind::Lost, "lost")))
-    })
+/// What `transaction` takes: a [`Lock`] or a [`MultiLock`], also behind a pointer such as an `Arc`.
+pub trait Lockable: Sealed {
+    /// What the work gets: a [`Guard`] or a [`MultiGuard`].
+    type Guard;
+
+    #[doc(hidden)]
+    fn guard_of(held: &MultiGuard) -> &Self::Guard;
 }
 
-/// The last check before a commit. `mark` is what the transaction now reads for the guard's name.
-///
-/// Work can catch an error after which the database has rolled back, and a `COMMIT` would then
-/// succeed without storing anything. But the claim's mark has gone with the transaction.
-pub(super) fn check(guard: &Guard, mark: Option<i64>) -> Result<()> {
-    if mark != Some(guard.fencing_token().get().cast_signed()) {
-        return Err(Error::invalid(
-            "the transaction was rolled back before its work had finished",
-            "return the database's errors from the work, and do not end the transaction in it",
-        ));
+mod sealed {
+    use crate::{Client, LockRequest};
+
+    #[allow(unnameable_types)]
+    pub trait Sealed {
+        fn request(&self) -> (&Client, &LockRequest);
     }
-    guard.check().map_err(Error::Lost)
 }
 
-/// Releases the lock. The claim has protected the transaction, so a loss no longer matters.
-pub(super) async fn release(guard: Guard) {
-    let _ = run::finish(&guard).await;
+impl Lockable for Lock {
+    type Guard = Guard;
+
+    fn guard_of(held: &MultiGuard) -> &Guard {
+        &held.guards()[0]
+    }
+}
+
+impl Lockable for MultiLock {
+    type Guard = MultiGuard;
+
+    fn guard_of(held: &MultiGuard) -> &MultiGuard {
+        held
+    }
+}
+
+impl<P: Deref<Target: Lockable>> Lockable for P {
+    type Guard = <P::Target as Lockable>::Guard;
+
+    fn guard_of(held: &MultiGuard) -> &Self::Guard {
+        P::Target::guard_of(held)
+    }
+}
+
+impl Sealed for Lock {
+    fn request(&self) -> (&Client, &LockRequest) {
+        (&self.terms.client, &self.terms.request)
+    }
+}
+
+impl Sealed for MultiLock {
+    fn request(&self) -> (&Client, &LockRequest) {
+        (&self.terms.client, &self.terms.request)
+    }
+}
+
+impl<P: Deref<Target: Sealed>> Sealed for P {
+    fn request(&self) -> (&Client, &LockRequest) {
+        (**self).request()
+    }
+}
+
+/// The locks of one call.
+pub(super) struct Held<'a> {
+    pub(super) guard: MultiGuard,
+    client: &'a Client,
+    request: &'a LockRequest,
+}
+
+impl<'a> Held<'a> {
+    pub(super) async fn acquire(lock: &'a impl Lockable) -> crate::Result<Self> {
+        let (client, request) = lock.request();
+        Ok(Self {
+            guard: client.acquire(request).await?,
+            client,
+            request,
+        })
+    }
+
+    /// A pass with the transaction's idle timeout.
+    pub(super) fn pass(&self) -> Pass {
+        Pass::from(&self.guard.guards()[0])
+    }
+
+    /// The statements before and after the work.
+    pub(super) fn statements(&self, dialect: Dialect) -> LockedTransaction {
+        let guards = self.guard.guards().iter();
+        let tokens = guards.map(|it| (it.name().as_str().into(), it.fencing_token()));
+        let request = sql::request(dialect, tokens.collect(), &self.pass());
+        let ttl = self.guard.ttl().get();
+        LockedTransaction::new(request, self.client, ttl, self.request.wait)
+    }
+
+    /// Runs `work` until it ends, or until a lock is lost, as [`Guard::run`] does.
+    pub(super) async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let done = run::supervise(&self.guard, pin!(work)).await;
+        done.ok_or_else(|| {
+            let lost = self.guard.check().err();
+            Error::Lost(lost.unwrap_or_else(|| crate::Error::new(ErrorKind::Lost, "lost")))
+        })
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        self.guard.check().map_err(Error::Lost)
+    }
+
+    /// Releases the locks. The claim has protected the transaction, so a loss no longer matters.
+    pub(super) async fn release(self) {
+        let _ = self.guard.finish().await;
+    }
+}
+
+/// The caller's error for steps that have ended early.
+pub(super) fn failure<E>(stop: Stop<impl StdError + Send + Sync + 'static>) -> E
+where
+    E: From<crate::Error> + From<Error>,
+{
+    match stop {
+        Stop::Busy(error) => error.into(),
+        stop => Error::from(stop).into(),
+    }
 }

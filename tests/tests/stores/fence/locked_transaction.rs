@@ -1,10 +1,10 @@
 //! The call that locks, begins, claims, works, commits and releases.
 
-use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use anyhow::{Result, bail};
 use leasehold::{
-    Client, Guard, Lock,
+    Client, ErrorKind, Guard, Lock,
     fence::{self, Error},
 };
 use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, pool::PoolOptions, query_scalar};
@@ -20,8 +20,17 @@ fn lock(locks: &Client, name: &str) -> Lock {
     locks.lock(name).with_ttl(10 * PATIENCE).with_wait(PATIENCE)
 }
 
+fn assert_blocked(outcome: Result<()>) {
+    let error: leasehold::Error = outcome.unwrap_err().downcast().unwrap();
+    assert_eq!(error.kind(), ErrorKind::Busy);
+    assert!(
+        error.message().contains("transaction is still open"),
+        "{error}"
+    );
+}
+
 macro_rules! tests {
-    ($kind:ident, $database:ty, $server:ident, kill: $kill:literal, abort: $abort:literal) => {
+    ($kind:ident, $database:ty, $server:ident, kill: $kill:literal, abort: $abort:literal, hide: $hide:literal, strict: $strict:literal, own: $own:literal) => {
         mod $kind {
             use super::*;
 
@@ -138,6 +147,110 @@ macro_rules! tests {
             }
 
             #[test]
+            fn opposite_transfers_claim_both_names_and_lose_nothing() {
+                let url = $server().place;
+                run(async {
+                    let account = Account::create(&url, "account_transfer").await;
+                    let mut callers = JoinSet::new();
+                    for names in [["transfer/7", "transfer/9"], ["transfer/9", "transfer/7"]] {
+                        let own = Account::open(&url, account.name, account.locks.clone()).await;
+                        let both = Arc::new(own.locks.lock_all(names).with_wait(PATIENCE));
+                        callers.spawn(async move {
+                            for _ in 0..10 {
+                                let call =
+                                    fence::sqlx::transaction(&both, &own.pool, async |tx, all| {
+                                        assert_eq!(all.guards().len(), 2);
+                                        let old: i32 =
+                                            query_scalar(own.read()).fetch_one(&mut *tx).await?;
+                                        tx.execute(own.write(old + 1)).await?;
+                                        anyhow::Ok(())
+                                    });
+                                call.await.unwrap();
+                            }
+                        });
+                    }
+                    callers.join_all().await;
+                    assert_eq!(account.balance().await, 20);
+
+                    let later =
+                        "UPDATE fences SET fence = 9007199254740991 WHERE resource = 'transfer/9'";
+                    account.pool.execute(later).await.unwrap();
+                    let both = account.locks.lock_all(["transfer/7", "transfer/9"]);
+                    let call =
+                        fence::sqlx::transaction(&both, &account.pool, async |_, _| anyhow::Ok(()));
+                    std::assert_matches!(
+                        call.await.unwrap_err().downcast(),
+                        Ok(Error::Stale { .. })
+                    );
+                });
+            }
+
+            #[test]
+            fn the_work_may_hide_the_table_of_marks() {
+                let url = $server().place;
+                run(async {
+                    let account = Account::create(&url, "account_hiding").await;
+                    let lock = lock(&account.locks, account.name);
+                    let call = fence::sqlx::transaction(&lock, &account.pool, async |tx, _| {
+                        tx.execute(account.write(1)).await?;
+                        tx.execute($hide).await?;
+                        anyhow::Ok(())
+                    });
+                    call.await.unwrap();
+                    assert_eq!(account.balance().await, 1);
+                });
+            }
+
+            /// How long a call with this `wait` takes to fail behind an open transaction.
+            async fn blocked(account: &Account, wait: Duration) -> Duration {
+                let mut connection = account.other.acquire().await.unwrap();
+                let token = leasehold::FencingToken::new(1).unwrap();
+                let frozen = fence::sqlx::claim(&mut *connection, account.name, token)
+                    .await
+                    .unwrap();
+                let (lock, began) = (
+                    account.locks.lock(account.name).with_wait(wait),
+                    std::time::Instant::now(),
+                );
+                let call =
+                    fence::sqlx::transaction(&lock, &account.pool, async |_, _| anyhow::Ok(()));
+                assert_blocked(timeout(2 * PATIENCE, call).await.unwrap());
+                let waited = began.elapsed();
+                frozen.rollback().await.unwrap();
+                waited
+            }
+
+            #[test]
+            fn a_stricter_timeout_of_the_database_ends_the_claim_and_applies_to_the_work() {
+                let url = $server().place;
+                run(async {
+                    let account = Account::create(&url, "account_strict").await;
+                    account.pool.execute($strict).await.unwrap();
+                    let lock = lock(&account.locks, account.name);
+                    let call = fence::sqlx::transaction(&lock, &account.pool, async |tx, _| {
+                        anyhow::Ok(query_scalar::<_, bool>($own).fetch_one(tx).await?)
+                    });
+                    assert!(call.await.unwrap());
+                    let unclaimed = Account {
+                        name: "account_unclaimed",
+                        ..account
+                    };
+                    assert!(blocked(&unclaimed, Duration::MAX).await >= Duration::from_secs(2));
+                });
+            }
+
+            #[test]
+            #[ignore = "deep: waits for 30 seconds"]
+            fn a_claim_behind_an_open_transaction_ends_after_the_default_wait() {
+                let url = $server().place;
+                run(async {
+                    let account = Account::create(&url, "account_frozen").await;
+                    assert!(blocked(&account, Duration::ZERO).await >= Duration::from_secs(30));
+                    account.deposit(&account.pool).await.unwrap();
+                });
+            }
+
+            #[test]
             fn a_loss_before_the_commit_stops_the_work_and_rolls_back() {
                 let url = $server().place;
                 run(async {
@@ -192,10 +305,20 @@ macro_rules! tests {
 tests!(
     postgres_sqlx, Postgres, postgres,
     kill: "SELECT pg_terminate_backend(pg_backend_pid())",
-    abort: "SELECT 1 / 0"
+    abort: "SELECT 1 / 0",
+    hide: "SET LOCAL ROLE pg_monitor; SET LOCAL search_path = pg_catalog",
+    strict: "SET lock_timeout = '2s'",
+    own: "SELECT current_setting('lock_timeout') = '2s'"
 );
 // A deadlock rolls back in the same way.
-tests!(mariadb_sqlx, MySql, mariadb, kill: "KILL CONNECTION_ID()", abort: "ROLLBACK");
+tests!(
+    mariadb_sqlx, MySql, mariadb,
+    kill: "KILL CONNECTION_ID()",
+    abort: "ROLLBACK",
+    hide: "USE information_schema",
+    strict: "SET innodb_lock_wait_timeout = 2",
+    own: "SELECT @@innodb_lock_wait_timeout = 2"
+);
 
 async fn tokio_postgres(url: &str) -> tokio_postgres::Client {
     let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls)
@@ -258,6 +381,43 @@ fn tokio_postgres_commits_or_else_stores_nothing_and_keeps_no_lock() {
         let spawned = tokio::spawn(async move { execute(&lock, &mut db, WRITE).await });
         spawned.await.unwrap().unwrap();
         assert_eq!(next().await, 15);
+    });
+}
+
+#[test]
+fn tokio_postgres_explains_a_caught_error_and_an_open_transaction() {
+    let url = postgres().place;
+    run(async {
+        let (mut db, mut other) = (tokio_postgres(&url).await, tokio_postgres(&url).await);
+        let locks = connect("memory:").await;
+        let lock = lock(&locks, "explained");
+        let caught = execute(&lock, &mut db, "SELECT 1 / 0").await.unwrap_err();
+        assert!(
+            caught.to_string().contains("a query of the work"),
+            "{caught}"
+        );
+
+        db.batch_execute("SET lock_timeout = '1500ms'")
+            .await
+            .unwrap();
+        let token = leasehold::FencingToken::new(1).unwrap();
+        let frozen = fence::postgres::claim(&mut other, "explained", token)
+            .await
+            .unwrap();
+        assert_blocked(
+            timeout(PATIENCE, execute(&lock, &mut db, ""))
+                .await
+                .unwrap(),
+        );
+        frozen.commit().await.unwrap();
+
+        let both = locks.lock_all(["explained", "explained too"]);
+        let call = fence::postgres::transaction(&both, &mut db, async |tx, all| {
+            tx.batch_execute("SET LOCAL search_path = pg_catalog")
+                .await?;
+            anyhow::Ok(all.guards().len())
+        });
+        assert_eq!(call.await.unwrap(), 2);
     });
 }
 

@@ -4,10 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold_core::FencingToken;
 
-use super::{Dialect, POSTGRES, Steps, Stop, Value, check_claim, millis, steps::Session};
-use crate::fence::{Error, Pass, pass};
+use super::{
+    Dialect, Steps, Stop, Value, check_claim,
+    postgres::{Timeouts, reported_mark},
+    steps::Session,
+};
+use crate::fence::{Error, Pass};
 
-type Result<T = ()> = std::result::Result<T, Stop<String>>;
+pub(super) type Result<T = ()> = std::result::Result<T, Stop<String>>;
 
 /// A claim of one or more resources in a transaction.
 #[derive(Debug)]
@@ -61,10 +65,6 @@ const NO_TABLE: &[&str] = &[
     "no such table: fences",
 ];
 
-const STALE: &str = "stale fencing token, seen ";
-
-const IDLE: &str = "'idle_in_transaction_session_timeout'";
-
 /// MySQL runs the first comment and MariaDB the second.
 const MYSQL_SESSION: &str = "SELECT @@autocommit AS autocommit, \
     /*!50720 @@transaction_isolation */ /*M! @@tx_isolation */ AS level";
@@ -99,22 +99,26 @@ impl Request {
     #[must_use]
     pub fn steps(self) -> Steps {
         Steps::new(move |session| async move {
-            match self.claim(&session).await {
-                Err(stop) if stop.mentions(NO_TABLE) => Err(self.no_table().into()),
-                outcome => outcome,
-            }
+            let claimed = self.claim(&session, None).await;
+            claimed.map_err(|stop| self.explain(stop))
         })
     }
 
-    async fn claim(&self, session: &Session) -> Result {
+    /// Raises the marks. On PostgreSQL, it waits up to `lock_timeout` for each.
+    pub(super) async fn claim(&self, session: &Session, lock_timeout: Option<Duration>) -> Result {
         let was_reported = session.in_transaction() == Some(true);
         match self.dialect {
             _ if self.is_fresh => {}
-            Dialect::Mysql => self.check_mysql(session).await?,
+            Dialect::Mysql => {
+                let keeps_snapshot = self.check_mysql(session).await?;
+                if self.check_isolation && !keeps_snapshot {
+                    self.check_snapshot(session).await?;
+                }
+            }
             _ => self.require_transaction(session).await?,
         }
         for (name, &token) in &self.tokens {
-            let mut mark = self.raise(session, name, token).await?;
+            let mut mark = self.raise(session, name, token, lock_timeout).await?;
             if mark.is_empty() {
                 let seen = positional(self.dialect.statements().seen);
                 mark = session.run(&seen, vec![self.resource(name)]).await?;
@@ -155,8 +159,9 @@ impl Request {
         }
     }
 
-    /// REPEATABLE READ keeps the snapshot of its first read, which may predate the claim.
-    async fn check_mysql(&self, session: &Session) -> Result {
+    /// REPEATABLE READ keeps the snapshot of its first read, which may predate the claim. Returns
+    /// whether the session has that level, and the transaction was checked for it.
+    pub(super) async fn check_mysql(&self, session: &Session) -> Result<bool> {
         let row = session.run(MYSQL_SESSION, Vec::new()).await?;
         let [Some(autocommit), Some(level)] = &row[..] else {
             let hint = "if you pass a query callback, it must return an array of rows";
@@ -184,10 +189,7 @@ impl Request {
                 return Err(Error::invalid(reason, hint).into());
             }
         }
-        if self.check_isolation && !keeps_snapshot {
-            self.check_snapshot(session).await?;
-        }
-        Ok(())
+        Ok(keeps_snapshot)
     }
 
     /// The server does not report a level that was set for one transaction, as ORMs do. But an
@@ -221,13 +223,12 @@ impl Request {
         session: &Session,
         name: &str,
         token: FencingToken,
+        lock_timeout: Option<Duration>,
     ) -> Result<super::Row> {
         let values = || self.values(name, token);
         if self.dialect == Dialect::Postgres {
-            let timeout = self.idle_timeout.map(|it| millis(it.span()).to_string());
-            let values = values().into_iter().chain(timeout.map(Value::Text));
-            let claim = postgres_claim(self.idle_timeout);
-            let outcome = session.run(&claim, values.collect()).await;
+            let (claim, values) = self.timeouts(lock_timeout).claim(values());
+            let outcome = session.run(&claim, values).await;
             return outcome.map_err(|stop| match reported_mark(&stop) {
                 Some(seen) => Error::stale(name, token, seen).into(),
                 None => stop,
@@ -243,12 +244,17 @@ impl Request {
         }
     }
 
+    pub(super) const fn timeouts(&self, lock: Option<Duration>) -> Timeouts {
+        let idle = self.idle_timeout;
+        Timeouts { idle, lock }
+    }
+
     fn values(&self, name: &str, token: FencingToken) -> Vec<Value> {
         let number = token.get().cast_signed(); // at most 2^53
         vec![self.resource(name), Value::Number(number)]
     }
 
-    fn resource(&self, name: &str) -> Value {
+    pub(super) fn resource(&self, name: &str) -> Value {
         // MySQL's column is binary, so a text would depend on the connection's character set.
         match self.dialect == Dialect::Mysql && !name.is_ascii() {
             true => Value::Bytes(name.into()),
@@ -262,52 +268,18 @@ impl Request {
         Error::invalid(reason, self.hints.begin)
     }
 
-    fn no_table(&self) -> Error {
+    /// Replaces the driver's error for a missing table.
+    pub(super) fn explain(&self, stop: Stop<String>) -> Stop<String> {
+        if !stop.mentions(NO_TABLE) {
+            return stop;
+        }
         let words: Vec<_> = self.dialect.statements().table.split_whitespace().collect();
         let (call, table) = (self.hints.create_table, words.join(" "));
-        Error::invalid(
+        Stop::Refused(Error::invalid(
             format!("there is no table \"fences\": create it with {call}, or in a migration"),
             format!("create it with: {table}"),
-        )
+        ))
     }
-}
-
-/// Sets the idle timeout too, as `SET LOCAL` would. A stale token fails a cast, which reports the
-/// mark and aborts the transaction. So that cannot commit, even if the caller ignores the error.
-fn postgres_claim(idle_timeout: Option<IdleTimeout>) -> String {
-    let aborting = format!(
-        "CASE WHEN fences.fence > excluded.fence \
-         THEN CAST('{STALE}' || fences.fence AS boolean) ELSE true END"
-    );
-    let claim = (POSTGRES.claim).replace("coalesce(fences.fence, 0) <= excluded.fence", &aborting);
-    let timeout = match idle_timeout {
-        None => return claim,
-        Some(IdleTimeout::Exactly(_)) => "$3".into(),
-        Some(IdleTimeout::AtMost(_)) => {
-            // Saved, so that the transaction's next claim does not take ours for the database's.
-            let saved = "'leasehold.idle_timeout'";
-            let own = format!(
-                "set_config({saved}, \
-                 coalesce(nullif(current_setting({saved}, true), ''), current_setting({IDLE})), true)"
-            );
-            let millis =
-                format!("CAST(1000 * extract(epoch FROM CAST({own} AS interval)) AS bigint)");
-            format!("CAST(least(nullif({millis}, 0), CAST(CAST($3 AS text) AS bigint)) AS text)")
-        }
-    };
-    let select = format!("SELECT $1, $2 FROM set_config({IDLE}, {timeout}, true)");
-    claim.replace("VALUES ($1, $2)", &select)
-}
-
-/// The mark in the error of a stale [`postgres_claim`]. An ORM may also quote the statement.
-fn reported_mark(stop: &Stop<String>) -> Option<FencingToken> {
-    let Stop::Failed(error) = stop else {
-        return None;
-    };
-    error.split(STALE).skip(1).find_map(|rest| {
-        let digits = rest.split(|it: char| !it.is_ascii_digit()).next()?;
-        pass::parse(digits).ok()
-    })
 }
 
 /// Some SQLite drivers cannot bind a list to numbered placeholders.
@@ -315,6 +287,6 @@ fn positional(sql: &str) -> String {
     sql.replace("?1", "?").replace("?2", "?")
 }
 
-fn number(column: Option<&Option<String>>) -> Option<i64> {
+pub(super) fn number(column: Option<&Option<String>>) -> Option<i64> {
     column?.as_ref()?.parse().ok()
 }

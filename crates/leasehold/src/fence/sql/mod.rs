@@ -4,7 +4,7 @@
 //! locked until the transaction ends, so that two holders pass one after the other.
 //! [`check_claim`] interprets their result.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use leasehold_core::FencingToken;
 
@@ -13,12 +13,15 @@ pub use self::{
     claim::{Hints, IdleTimeout, Request},
     dialect::Dialect,
     steps::{Row, Statement, Steps, Stop, Value},
+    transaction::LockedTransaction,
 };
 use super::{Error, Pass, Result};
 
 mod claim;
 mod dialect;
+mod postgres;
 mod steps;
+mod transaction;
 
 /// What one database needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,9 +130,19 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))",
 /// The steps of a claim in a transaction that a fence of this library has just begun.
 #[allow(dead_code)] // unless a database's feature is on
 pub(super) fn claim(dialect: Dialect, resource: &str, pass: &Pass) -> Steps {
-    let request = Request {
+    let tokens = [(resource.into(), pass.fencing_token())];
+    request(dialect, tokens.into(), pass).steps()
+}
+
+/// Such a claim of several resources, with the idle timeout of `pass`.
+pub(super) fn request(
+    dialect: Dialect,
+    tokens: BTreeMap<String, FencingToken>,
+    pass: &Pass,
+) -> Request {
+    Request {
         dialect,
-        tokens: [(resource.into(), pass.fencing_token())].into(),
+        tokens,
         idle_timeout: pass.idle_limit(),
         is_fresh: true,
         check_isolation: false,
@@ -138,8 +151,7 @@ pub(super) fn claim(dialect: Dialect, resource: &str, pass: &Pass) -> Steps {
             begin: "",
             skip_isolation_check: "",
         },
-    };
-    request.steps()
+    }
 }
 
 /// The row of a statement that has returned this number.
@@ -149,12 +161,10 @@ pub(super) fn row(number: i64) -> Row {
 }
 
 /// How often a claim begins again when the database has ended it for another's sake.
-#[allow(dead_code)] // unless a database's feature is on
 pub(super) const ATTEMPTS: usize = 100;
 
 /// Whether a transaction that failed so has to begin again: another one has changed the mark since
 /// it began, which a server finds out under `REPEATABLE READ`, or each waits for the other.
-#[allow(dead_code)] // unless a database's feature is on
 pub(super) fn begins_again(sqlstate: &str) -> bool {
     ["40001", "40P01"].contains(&sqlstate)
 }

@@ -1,6 +1,7 @@
 //! Lets a driver run the statements of a claim, which does no I/O itself.
 
 use std::{
+    any::Any,
     fmt,
     future::poll_fn,
     pin::Pin,
@@ -14,6 +15,8 @@ use crate::{fence::Error, sync::Mutex};
 pub struct Steps {
     script: Option<Script>,
     session: Session,
+    /// The driver's last error. The script may clean up before it ends with that.
+    error: Option<Box<dyn Any + Send>>,
 }
 
 /// It is pending only while it waits for an outcome, so it needs no runtime.
@@ -27,6 +30,16 @@ pub struct Statement {
     pub sql: String,
     /// Each is used once, and in order.
     pub values: Vec<Value>,
+    /// If true, it is `COMMIT` or `ROLLBACK`. The driver ends its transaction in that way, and begins
+    /// another before it goes on.
+    pub restarts: bool,
+}
+
+/// How a transaction ends before a restart.
+#[derive(Clone, Copy)]
+pub(super) enum End {
+    Commit,
+    Rollback,
 }
 
 /// A parameter of a statement.
@@ -46,12 +59,14 @@ pub type Row = Vec<Option<String>>;
 
 /// Why the steps have ended early.
 #[derive(Debug)]
-#[allow(clippy::exhaustive_enums)] // a driver reports both
+#[allow(clippy::exhaustive_enums)] // a driver reports each
 pub enum Stop<E> {
-    /// The last statement has failed, and the driver's error says it best.
+    /// A statement has failed, and the driver's last error says it best.
     Failed(E),
     /// The claim is stale, or would protect nothing.
     Refused(Error),
+    /// An earlier holder's transaction has outlasted the wait.
+    Busy(crate::Error),
 }
 
 /// The script's view of the connection.
@@ -75,6 +90,7 @@ impl Steps {
         Self {
             script: Some(script),
             session,
+            error: None,
         }
     }
 
@@ -89,8 +105,8 @@ impl Steps {
     ///
     /// # Errors
     ///
-    /// A refusal, or the error in `outcome`.
-    pub fn advance<E>(
+    /// A refusal, or the driver's last error.
+    pub fn advance<E: Send + 'static>(
         &mut self,
         outcome: Result<Row, E>,
         describe: impl FnOnce(&E) -> String,
@@ -99,18 +115,26 @@ impl Steps {
             return Err(Stop::Refused(Error::store("the steps have ended")));
         };
         self.session.exchange().outcome = Some(outcome.as_ref().cloned().map_err(describe));
+        if let Err(error) = outcome {
+            self.error = Some(Box::new(error));
+        }
         let poll = script
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()));
-        match (poll, outcome) {
-            (Poll::Pending, _) => {
+        match poll {
+            Poll::Pending => {
                 self.script = Some(script);
                 Ok(self.session.exchange().statement.take())
             }
-            (Poll::Ready(Ok(())), _) => Ok(None),
-            (Poll::Ready(Err(Stop::Refused(error))), _) => Err(Stop::Refused(error)),
-            (Poll::Ready(Err(Stop::Failed(_))), Err(error)) => Err(Stop::Failed(error)),
-            (Poll::Ready(Err(Stop::Failed(text))), Ok(_)) => Err(Stop::Refused(Error::store(text))),
+            Poll::Ready(Ok(())) => Ok(None),
+            Poll::Ready(Err(Stop::Refused(error))) => Err(Stop::Refused(error)),
+            Poll::Ready(Err(Stop::Busy(error))) => Err(Stop::Busy(error)),
+            Poll::Ready(Err(Stop::Failed(text))) => {
+                Err(match self.error.take().and_then(|it| it.downcast().ok()) {
+                    Some(error) => Stop::Failed(*error),
+                    None => Stop::Refused(Error::store(text)),
+                })
+            }
         }
     }
 }
@@ -126,6 +150,7 @@ impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<Stop<E>> for Error 
         match stop {
             Stop::Failed(error) => Self::store(error),
             Stop::Refused(error) => error,
+            Stop::Busy(error) => Self::store(error),
         }
     }
 }
@@ -139,8 +164,30 @@ impl<E> From<Error> for Stop<E> {
 impl Session {
     /// Has the driver run a statement. A failure carries the description of its error.
     pub(super) async fn run(&self, sql: &str, values: Vec<Value>) -> Result<Row, Stop<String>> {
-        let sql = sql.to_owned();
-        self.exchange().statement = Some(Statement { sql, values });
+        self.send(Statement {
+            sql: sql.into(),
+            values,
+            restarts: false,
+        })
+        .await
+    }
+
+    /// Has the driver end its transaction, and begin another.
+    pub(super) async fn restart(&self, end: End) -> Result<(), Stop<String>> {
+        let sql = match end {
+            End::Commit => "COMMIT",
+            End::Rollback => "ROLLBACK",
+        };
+        let statement = Statement {
+            sql: sql.into(),
+            values: Vec::new(),
+            restarts: true,
+        };
+        self.send(statement).await.map(drop)
+    }
+
+    async fn send(&self, statement: Statement) -> Result<Row, Stop<String>> {
+        self.exchange().statement = Some(statement);
         self.exchange().outcome = None;
         let take = || self.exchange().outcome.take();
         let outcome = poll_fn(|_| take().map_or(Poll::Pending, Poll::Ready)).await;
