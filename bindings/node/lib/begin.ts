@@ -1,5 +1,7 @@
 // Runs a transaction on `pg` and `mysql2`, which have no function for that.
 
+import { invalid } from './claims'
+
 /** @internal Runs inside a transaction, which commits if it resolves and rolls back otherwise. */
 export type Body = (tx: unknown) => Promise<unknown>
 
@@ -20,7 +22,7 @@ export async function transactOnLoan({ connection, end }: Loan, body: Body): Pro
   let isClean = true
   try {
     await connection.query('BEGIN')
-    await body(connection)
+    await lend(connection, body)
     await connection.query('COMMIT')
   } catch (error) {
     await connection.query('ROLLBACK').catch(() => {
@@ -30,6 +32,46 @@ export async function transactOnLoan({ connection, end }: Loan, body: Body): Pro
   } finally {
     end(isClean)
   }
+}
+
+/** The methods of `pg` and `mysql2` that send a statement. */
+const SENDING = new Set<unknown>([
+  'query',
+  'execute',
+  'prepare',
+  'beginTransaction',
+  'commit',
+  'rollback',
+])
+
+/**
+ * Gives `body` a view of the connection that refuses statements once `body` has ended. They would be
+ * committed without the lock, or join the transaction of the connection's next user.
+ */
+async function lend(connection: Queryable, body: Body): Promise<void> {
+  let hasEnded = false
+  const get = (target: Queryable, key: string | symbol) => {
+    const member = Reflect.get(target, key)
+    if (!SENDING.has(key) || typeof member !== 'function') return member
+    return (...all: unknown[]) => (hasEnded ? refuse(all) : member.apply(target, all))
+  }
+  try {
+    await body(new Proxy(connection, { get }))
+  } finally {
+    hasEnded = true
+  }
+}
+
+/** Reports in the way that the caller expects: to its callback, at once for a cursor, or by rejecting. */
+function refuse(all: unknown[]): Promise<never> | undefined {
+  const error = invalid(
+    'the transaction has ended, so this query was not sent',
+    'await every query before the work ends; after Promise.all rejects, its other calls still run',
+  )
+  const callback = all.at(-1)
+  if (typeof callback === 'function') return void process.nextTick(callback, error)
+  if (typeof Object(all[0]).submit === 'function') throw error
+  return Promise.reject(error)
 }
 
 /** Two calls could both find a connection idle before either has sent its BEGIN. */

@@ -6,7 +6,7 @@ import { checkHeld, isGuard, Stale, tokensOf } from './claims'
 import { dispatcher } from './dispatcher'
 import { translated } from './errors'
 import type { Guard } from './guard'
-import type { ClaimRequest, Outcome, Step, Steps } from './native'
+import type { ClaimRequest, Outcome, Pause, Step, Steps } from './native'
 import { type Connection, type Session, sessionOf } from './sessions'
 import type { Duration } from './types'
 
@@ -36,7 +36,15 @@ export async function claim(
   guard: Guard | Readonly<Record<string, number>>,
   options?: ClaimOptions,
 ): Promise<void> {
-  await claimOn(sessionOf(connection), guard, options)
+  const session = sessionOf(connection)
+  const { dialect, poolHint } = session
+  const ttl = isGuard(guard) ? guard.ttl : null
+  const request: ClaimRequest = { dialect, tokens: tokensOf(guard), ttl }
+  const steps = translated(() => dispatcher.host.claim(JSON.stringify(request), encode(options)))
+  if (poolHint) throw new TypeError(`expected one connection, not a pool: ${poolHint}`)
+  // Only where needed: an await would let a statement overtake a claim that nobody awaits.
+  await run(steps, session, session.hasBegun ? await session.hasBegun() : undefined)
+  checkHeld(guard)
 }
 
 /** Creates the table `fences` unless it exists. It also accepts a pool. */
@@ -45,37 +53,20 @@ export async function createTable(connection: Connection): Promise<void> {
   await run(dispatcher.host.createTable(session.dialect), session)
 }
 
-/** @internal A fresh transaction has just been begun by us, so it needs no checks. */
-export async function claimOn(
-  session: Session,
-  guard: unknown,
-  options: ClaimOptions | undefined,
-  isFresh = false,
-): Promise<void> {
-  const { dialect, poolHint } = session
-  const ttl = isGuard(guard) ? guard.ttl : null
-  const request: ClaimRequest = { dialect, tokens: tokensOf(guard), ttl, isFresh }
-  const steps = translated(() => dispatcher.host.claim(JSON.stringify(request), encode(options)))
-  if (poolHint) throw new TypeError(`expected one connection, not a pool: ${poolHint}`)
-  // Only where needed: an await would let a statement overtake a claim that nobody awaits.
-  await run(steps, session, session.hasBegun && !isFresh ? await session.hasBegun() : undefined)
-  checkHeld(guard)
-}
-
-async function run(steps: Steps, session: Session, hasBegun?: boolean): Promise<void> {
+/** @internal Runs `steps` until they end, or need a new transaction. */
+export async function run(steps: Steps, session: Session, hasBegun?: boolean): Promise<Pause> {
   let outcome: Outcome = {}
   let failure: { cause: unknown } | undefined
   while (true) {
     const inTransaction = session.inTransaction?.() || hasBegun
-    const step = next(steps, { ...outcome, inTransaction }, failure)
-    if (step === 'done') return
+    const step = next(steps, { ...outcome, inTransaction }, outcome.error ? failure : undefined)
     if (step === 'rethrow') throw failure?.cause
+    if (typeof step === 'string') return step
     const [sql, values] = step
     const bound = values.map((it) => (typeof it === 'object' ? Buffer.from(it.bytes) : it))
     try {
       const row = await session.first(sql, bound)
       outcome = { row: row?.map((it) => (it === null || it === undefined ? null : String(it))) }
-      failure = undefined
     } catch (cause) {
       outcome = { error: textOf(cause) }
       failure = { cause }
@@ -93,8 +84,8 @@ function next(steps: Steps, outcome: Outcome, failure?: { cause: unknown }): Ste
   }
 }
 
-/** @internal Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
-export function textOf(error: unknown): string {
+/** Drivers report a SQLSTATE in different fields, and ORMs wrap their errors. */
+function textOf(error: unknown): string {
   if (!error) return ''
   const { code, sqlState, message, cause } = error as Record<string, unknown>
   return `${code} ${sqlState} ${message}\n${textOf(cause)}`.toWellFormed()

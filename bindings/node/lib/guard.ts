@@ -175,6 +175,11 @@ export class Guard implements AsyncDisposable {
   }
 
   /** @internal */
+  transactionSteps(request: native.TransactionRequest, options: string): native.Steps {
+    return this.#withKey((key) => host.transaction(key, JSON.stringify(request), options))
+  }
+
+  /** @internal */
   async runUnchecked<T>(work: Work<T>, outer?: AbortSignal): Promise<T> {
     // AbortSignal.any would leak each call's signal if the work leaves a listener on it.
     const both = outer && new AbortController()

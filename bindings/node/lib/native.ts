@@ -7,6 +7,8 @@ export interface Host {
   connect(url: string | null, options: string, environment: string): Client
   /** Takes a `ClaimRequest`, and validates the user's `checkIsolation` and `idleTimeout`. */
   claim(request: string, options: string): Steps
+  /** The steps of `Lock.transaction`, with a `TransactionRequest`. Throws unless the lock is held. */
+  transaction(guard: number, request: string, options: string): Steps
   createTable(dialect: string): Steps
   redisScript(): string
   /** Like `Client.events`, it returns a feed to the first caller only. */
@@ -88,8 +90,15 @@ export type ClaimRequest = {
   tokens: [name: string, token: number][]
   /** The guard's TTL, which gives the default idle timeout. */
   ttl: number | null
+}
+
+export type TransactionRequest = ClaimRequest & {
   /** The package has just begun the transaction, so it needs no check. */
-  isFresh?: boolean
+  isFresh: true
+  /** The package can end the transaction before the work, and begin another. */
+  canRestart: true
+  /** Asks for the check before the commit, instead of the claim. */
+  isAfterWork: boolean
 }
 
 /** The statements of a claim, or those that create its table. */
@@ -110,9 +119,12 @@ export type Outcome = {
   inTransaction?: boolean | null
 }
 
-/** A statement to run, the end, or the end with the last statement's error. */
+/** A statement to run, a pause, or the end with the last error of a statement. */
 export type Step =
-  [sql: string, values: (string | number | { bytes: string })[]] | 'done' | 'rethrow'
+  [sql: string, values: (string | number | { bytes: string })[]] | Pause | 'rethrow'
+
+/** The end of the steps, or how to end the transaction so that they go on in a new one. */
+export type Pause = 'done' | 'commit' | 'rollback'
 
 export const addon = load()
 

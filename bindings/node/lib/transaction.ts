@@ -1,18 +1,18 @@
 // `Lock.transaction`: locks, begins, claims, works, checks, commits and releases.
 
-import { checkWork, entries } from './arguments'
+import { checkWork, encode, entries } from './arguments'
 import { type Body, openTransaction } from './begin'
-import { invalid, tokensOf } from './claims'
-import { type ClaimOptions, claimOn, textOf } from './fence-sql'
+import { tokensOf } from './claims'
+import { type ClaimOptions, run } from './fence-sql'
 import type { Guard } from './guard'
 import type { Lock } from './lock'
-import { type Session, sessionOf } from './sessions'
+import { sessionOf } from './sessions'
 import type { Abortable } from './types'
 import { refuseUnfinished } from './unfinished'
 
 /**
  * A pool or an idle connection of `pg` or `mysql2`; the client of Prisma, Drizzle, Kysely, Knex,
- * postgres.js or Sequelize; a `DataSource` of TypeORM; or an `EntityManager` of MikroORM.
+ * postgres.js or Sequelize 6; a `DataSource` of TypeORM; or an `EntityManager` of MikroORM.
  */
 export type Database =
   | { $transaction: CallableFunction }
@@ -73,7 +73,7 @@ export async function transaction<Db, T>(
   options: TransactionOptions<Db> | undefined,
   extra: never[],
 ): Promise<T> {
-  const { transact } = sessionOf(db)
+  const { dialect, transact } = sessionOf(db)
   if (!transact) throw openTransaction()
   checkWork(work)
   for (const [key] of entries(options, extra)) {
@@ -83,20 +83,36 @@ export async function transaction<Db, T>(
   const { signal, idleTimeout, transactionOptions } = options ?? {}
 
   let committing: Promise<T> | undefined
-  const locked = (guard: Guard, signal: AbortSignal) => {
+  const locked = async (guard: Guard, signal: AbortSignal) => {
+    const request = { dialect, tokens: tokensOf(guard), ttl: guard.ttl }
+    const steps = (isAfterWork: boolean) =>
+      guard.transactionSteps(
+        { ...request, isFresh: true, canRestart: true, isAfterWork },
+        encode({ idleTimeout }),
+      )
+    const claim = steps(false)
     const begin = (body: Body) => transact(body, transactionOptions)
-    const ended: Promise<T> = resultOf(begin, async (tx) => {
-      const session = sessionOf(tx)
-      await claimOn(session, guard, { idleTimeout }, true)
-      const result = await work(tx as TransactionOf<Db>, guard, signal)
-      await refuseUnfinished(result)
-      await session.flush?.()
-      await checkStillOpen(session, guard)
-      guard.check()
-      committing = ended
-      return result
-    })
-    return ended
+    while (true) {
+      const ended: Promise<T | typeof RESTART> = resultOf(begin, async (tx) => {
+        const session = sessionOf(tx)
+        const pause = await run(claim, session)
+        guard.check()
+        if (signal.aborted) throw signal.reason
+        if (pause === 'commit') return RESTART
+        if (pause === 'rollback') throw RESTART
+        const result = await work(tx as TransactionOf<Db>, guard, signal)
+        await refuseUnfinished(result)
+        await session.flush?.()
+        await run(steps(true), session)
+        guard.check()
+        committing = ended as Promise<T>
+        return result
+      })
+      const result = await ended.catch((error) =>
+        error === RESTART ? error : Promise.reject(error),
+      )
+      if (result !== RESTART) return result as T
+    }
   }
   try {
     return await lock.run(locked, { signal })
@@ -106,6 +122,9 @@ export async function transaction<Db, T>(
     throw error
   }
 }
+
+/** Ends a transaction whose claim goes on in the next one. Libraries expect to catch an error. */
+const RESTART = new Error('the claim goes on in a new transaction')
 
 const OPTIONS = ['signal', 'idleTimeout', 'transactionOptions']
 
@@ -124,32 +143,4 @@ async function resultOf<T>(
     await running
   }
   return running as Promise<T>
-}
-
-/** If the work has hidden the end of its transaction, COMMIT would succeed and store nothing. */
-async function checkStillOpen(session: Session, guard: Guard): Promise<void> {
-  if (await (session.dialect === 'postgres' ? isOpen(session) : hasClaim(session, guard))) return
-  throw invalid(
-    'the transaction ended before the work did, so its changes may not be stored',
-    'let the work throw the errors of its queries, such as a deadlock, and send no COMMIT or ROLLBACK',
-  )
-}
-
-/** It rejects in an aborted transaction. The work may have changed the role, so it reads no table. */
-async function isOpen(session: Session): Promise<boolean> {
-  try {
-    if (!session.inTransaction?.()) await session.first('SAVEPOINT leasehold')
-    return true
-  } catch (error) {
-    if (/25P01|transaction blocks/.test(textOf(error))) return false
-    throw error
-  }
-}
-
-/** MySQL and SQLite roll back by themselves, as after a deadlock, and that undoes the claim. */
-async function hasClaim(session: Session, guard: Guard): Promise<boolean> {
-  const [[name, token]] = tokensOf(guard)
-  const resource = session.dialect === 'mysql' ? Buffer.from(name) : name
-  const mark = await session.first('SELECT fence FROM fences WHERE resource = ?', [resource])
-  return Number(mark?.[0]) === token
 }

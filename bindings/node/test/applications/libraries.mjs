@@ -45,7 +45,10 @@ export const libraries = (require, dialect) => {
   }
 }
 
-/** A client of each library, by a name that starts with the library's, and `rows` to run SQL. */
+/**
+ * A client of each library, by a name that starts with the library's. `rows` runs SQL, and `other`
+ * is a pool of the plain driver.
+ */
 export async function open(t, require, dialect, url) {
   const { adapter, typeorm, mikroOrm, end, ...all } = await databases[dialect](require, url)
   const prisma = new (require('./generated/client.js').PrismaClient)({ adapter })
@@ -73,6 +76,7 @@ const databases = {
     return {
       knex: require('knex')({ client: 'pg', connection: url }),
       rows: async (sql) => (await pool.query(sql)).rows,
+      other: pool,
       end: () => Promise.all([pool, plain, wrapped].map((it) => it.end())),
       adapter: new (require('@prisma/adapter-pg').PrismaPg)({ connectionString: url }),
       drizzle: require('drizzle-orm/node-postgres').drizzle(pool),
@@ -94,6 +98,7 @@ const databases = {
     return {
       knex: require('knex')({ client: 'mysql2', connection: url }),
       rows: async (sql) => (await admin.query(sql))[0],
+      other: pool,
       end: () => Promise.all([admin.end(), pool.end()]),
       adapter: new (require('@prisma/adapter-mariadb').PrismaMariaDb)(url),
       drizzle: require('drizzle-orm/mysql2').drizzle(pool),

@@ -71,14 +71,14 @@ for (const [server, address] of Object.entries(servers)) {
         await using admin = await mysql.createConnection(url)
         await admin.query(`SET GLOBAL TRANSACTION ISOLATION LEVEL ${level}`)
       }
-      const { rows, ...clients } = await open(t, require, dialect, url)
+      const { rows, other, ...clients } = await open(t, require, dialect, url)
       for (const table of ['accounts', 'fences']) await rows(`DROP TABLE IF EXISTS ${table}`)
       await rows('CREATE TABLE accounts (id integer NOT NULL, balance integer NOT NULL)')
       await rows('INSERT INTO accounts VALUES (7, 0)')
       const each = Object.entries(clients).map(([name, db]) => {
         const [library] = name.split(' ')
         const { deposit } = require(`./with-${library}.js`)
-        return { name, db, dialect, rows, deposit, ...libraries(require, dialect)[library] }
+        return { name, db, dialect, rows, other, deposit, ...libraries(require, dialect)[library] }
       })
       return { rows, clients, each }
     }

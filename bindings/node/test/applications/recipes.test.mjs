@@ -166,6 +166,21 @@ test('NestJS', async (t) => {
   assert(reports() <= (Date.now() - begun) / 1000, `${reports()} reports`)
 })
 
+test("NestJS's @Transactional() stores 100 of 100 deposits, and refuses a stale holder", async (t) => {
+  const cwd = await project(t, ['transactional.ts', 'with-typeorm.ts'], { type: 'module' })
+  await tsc(
+    cwd,
+    '--module nodenext --experimentalDecorators --emitDecoratorMetadata transactional.ts',
+  )
+  fs.copyFileSync('test/applications/nest-deposits.mjs', `${cwd}/deposits.mjs`)
+  const deposit = (count) => exec(process.execPath, ['deposits.mjs', count], { cwd, env })
+  await Promise.all([deposit('50'), deposit('50')])
+  assert.equal(await balance(), 100)
+  await pool.query('UPDATE fences SET fence = 9007199254740991')
+  await assert.rejects(deposit('1'), /Stale/)
+  assert.equal(await balance(), 100)
+})
+
 test('a NestJS job that gets SIGTERM halfway finishes, and is recorded as succeeded', async (t) => {
   const cwd = await project(t, ['main.ts'], { type: 'module' })
   await tsc(cwd, '--module nodenext --experimentalDecorators --emitDecoratorMetadata main.ts')

@@ -2,16 +2,21 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import Redis from 'ioredis'
 import { connect } from 'leasehold'
 import { Stale } from 'leasehold/fence'
 import { isFree, redis, until } from '../support.mjs'
+import { frozenHolder, untilBlocked } from './earlier-holders.mjs'
+
+const SHARED = { 'read lock': { shared: true }, semaphore: { permits: 4 } }
 
 /**
  * `query(tx, sql)` runs a statement in the library's transaction, and `rows(sql)` outside it. Both
- * return rows. The last tests break a connection, so only a pool is usable afterwards.
+ * return rows. `other` is a pool of the plain driver. The last tests break a connection, so only a
+ * pool is usable afterwards.
  */
-export async function testTransactions(t, { dialect, db, query, rows, isPool = true }) {
+export async function testTransactions(t, { dialect, db, query, rows, other, isPool = true }) {
   const stored = async () => (await rows('SELECT balance FROM accounts'))[0].balance
   const deposit = async (tx) => {
     const [{ balance }] = await query(tx, 'SELECT balance FROM accounts')
@@ -102,13 +107,24 @@ export async function testTransactions(t, { dialect, db, query, rows, isPool = t
   if (dialect === 'postgres') {
     await test('work that hides the error of a query fails', 0, async ({ lock }) => {
       const work = depositAnd((tx) => query(tx, 'SELECT 1 / 0').catch(() => {}))
-      await assert.rejects(lock.transaction(db, work), /is aborted|division by zero|Failed query/)
+      await assert.rejects(lock.transaction(db, work), {
+        name: 'Invalid',
+        message: /a query of the work has failed the transaction/,
+        hint: /savepoint/,
+      })
     })
   }
 
   // MySQL and SQLite roll back by themselves after some errors, such as a deadlock.
   const rollBack = (tx) => query(tx, 'ROLLBACK').catch(() => {})
   if (dialect === 'mysql') {
+    await test('DDL, which commits, is not taken for a rollback', 1, async ({ lock }) => {
+      await lock.transaction(
+        db,
+        depositAnd((tx) => query(tx, 'DROP TABLE IF EXISTS missing')),
+      )
+    })
+
     await test("a successor's claim does not hide a rollback", 0, async ({ lock }) => {
       const work = depositAnd(async (tx) => {
         await rollBack(tx)
@@ -118,12 +134,83 @@ export async function testTransactions(t, { dialect, db, query, rows, isPool = t
     })
   }
 
-  await test('work that hides a rollback fails', 0, async ({ lock }) => {
-    const expected = /transaction ended before|TRANSACTION_CLOSED|Failed query/
-    await assert.rejects(lock.transaction(db, depositAnd(rollBack)), expected)
+  for (const [type, options] of Object.entries({ mutex: {}, ...SHARED })) {
+    await test(`work that hides a rollback fails under a ${type}`, 0, async ({ locks }) => {
+      const call = locks.lock('accounts/7', options).transaction(db, depositAnd(rollBack))
+      await assert.rejects(call, /transaction ended before|TRANSACTION_CLOSED|Failed query/)
+    })
+  }
+
+  for (const [type, options] of Object.entries(SHARED)) {
+    await test(`a ${type} leaves the mark, and fails if it is newer`, 1, async ({ locks }) => {
+      const lock = locks.lock('accounts/7', options)
+      await rows("INSERT INTO fences VALUES ('accounts/7', 1)")
+      await lock.transaction(db, deposit)
+      assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), 1)
+      await rows('UPDATE fences SET fence = 9007199254740991')
+      await assert.rejects(lock.transaction(db, deposit), Stale)
+    })
+  }
+
+  await test('a semaphore of one claims', 0, async ({ locks }) => {
+    const lock = locks.lock('accounts/7', { permits: 1 })
+    const token = await lock.transaction(db, (_, guard) => guard.fencingToken)
+    assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), token)
   })
 
   if (dialect === 'sqlite') return
+
+  for (const [type, options] of Object.entries(isPool ? SHARED : {})) {
+    await test(`a ${type} admits four, with and without a mark`, 0, async ({ locks }) => {
+      for (const _ of ['without', 'with']) {
+        let inside = 0
+        const work = () => {
+          inside++
+          return until(() => inside === 4)
+        }
+        const lock = locks.lock('accounts/7', options)
+        await Promise.all([1, 2, 3, 4].map(() => lock.transaction(db, work)))
+      }
+    })
+  }
+
+  await test('a signal ends the wait behind a frozen holder', 0, async () => {
+    await using locks = connect('memory:')
+    await using _ = await frozenHolder(locks, 'a', other)
+    const stop = new AbortController()
+    const call = locks.lock('a').transaction(db, deposit, { signal: stop.signal })
+    await untilBlocked({ dialect, rows }, call)
+    stop.abort(new RangeError('the client has left'))
+    await assert.rejects(call, RangeError)
+    assert(await isFree(locks, 'a'))
+    await locks.lock('b').transaction(db, () => {})
+  })
+
+  await test("the work follows a long wait, with the database's own timeout", 1, async () => {
+    const setting =
+      dialect === 'mysql' ? '@@innodb_lock_wait_timeout' : "current_setting('lock_timeout')"
+    const timeout = async (run) => String((await run(`SELECT ${setting} AS own`))[0].own)
+    await using locks = connect('memory:', { wait: 0 })
+    await using frozen = await frozenHolder(locks, 'a', other)
+    const call = locks.lock('a').transaction(
+      db,
+      depositAnd((tx) => timeout((it) => query(tx, it))),
+    )
+    await untilBlocked({ dialect, rows }, call)
+    await sleep(1200) // longer than one statement of the claim waits
+    await frozen.resume()
+    assert.equal(await call, await timeout(rows))
+  })
+
+  if (dialect === 'postgres') {
+    await test('the work may change the search path', 1, async ({ lock }) => {
+      await lock.transaction(
+        db,
+        depositAnd((tx) => query(tx, 'SET LOCAL search_path = pg_catalog')),
+      )
+    })
+  }
+
   await test('a killed connection fails after the work', Number(isPool), async ({ lock }) => {
     const [own, kill, find] = {
       postgres: [

@@ -4,10 +4,11 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { connect } from 'leasehold'
+import { Busy, connect } from 'leasehold'
 import { createTable } from 'leasehold/fence'
 import mysql from 'mysql2/promise'
 import pg from 'pg'
+import { frozenHolder, untilBlocked } from './earlier-holders.mjs'
 import { testTransactions } from './transactions.mjs'
 
 const url = process.env.LEASEHOLD_TEST_DATABASE
@@ -47,7 +48,7 @@ async function open(t, create) {
 }
 
 for (const [name, create] of Object.entries({ pool, connection })) {
-  const common = { dialect, query, rows, isPool: create === pool }
+  const common = { dialect, query, rows, other: admin, isPool: create === pool }
   test(`a ${name}`, async (t) => testTransactions(t, { ...common, db: await open(t, create) }))
   if (dialect !== 'mysql') continue
   test(`a ${name} without promises`, async (t) =>
@@ -70,6 +71,65 @@ test('two locks do not share the transaction of one connection', async (t) => {
   await assert.rejects(Promise.race(calls), /a connection that is in use/)
   resolve()
   await Promise.any(calls)
+})
+
+for (const [name, create] of Object.entries({ pool, connection })) {
+  test(`the tx of a ${name} refuses queries after a commit and after a rollback`, async (t) => {
+    const db = await open(t, create)
+    await rows('UPDATE accounts SET balance = 0')
+    const ended = []
+    await locks.lock('a').transaction(db, (tx) => void ended.push(tx))
+    const failing = locks.lock('a').transaction(db, (tx) => assert.fail(ended.push(tx)))
+    await assert.rejects(failing)
+    const late = 'UPDATE accounts SET balance = 1'
+    const refusal = { name: 'Invalid', message: /the transaction has ended/ }
+    for (const tx of ended) {
+      await assert.rejects(tx.query(late), refusal)
+      if (dialect === 'mysql') await assert.rejects(tx.execute(late), refusal)
+      else await assert.rejects(new Promise((_, reject) => tx.query(late, reject)), refusal)
+    }
+    assert.deepEqual(await query(db, 'SELECT balance FROM accounts'), [{ balance: 0 }])
+  })
+}
+
+const types = { writer: {}, reader: { shared: true } }
+for (const [first, second] of [
+  ['writer', 'reader'],
+  ['reader', 'writer'],
+]) {
+  test(`a ${second} waits for the transaction of a ${first}, with and without a mark`, async () => {
+    for (const _ of ['without', 'with']) {
+      await using frozen = await frozenHolder(locks, first, admin, types[first])
+      const call = locks.lock(first, types[second]).transaction(admin, () => 'done')
+      await untilBlocked({ dialect, rows }, call)
+      await frozen.resume()
+      assert.equal(await call, 'done')
+    }
+  })
+}
+
+const stricter = {
+  postgres: ["SET lock_timeout = '1500ms'", "SET statement_timeout = '1500ms'"],
+  mysql: ['SET innodb_lock_wait_timeout = 2'],
+}[dialect]
+for (const setting of stricter) {
+  test(`a claim fails as busy after ${setting}, and says how to find the holder`, async (t) => {
+    const db = await open(t, connection)
+    await db.query(setting)
+    await using _ = await frozenHolder(locks, 'a', admin)
+    for (const options of Object.values(types)) {
+      const call = locks.lock('a', { ...options, wait: Infinity }).transaction(db, assert.fail)
+      const error = await call.catch((it) => it)
+      assert(error instanceof Busy && error.retryable && error.lock === 'a', error)
+      assert.match(error.message, /an earlier holder's transaction is still open/)
+      assert.notDeepEqual(await rows(error.hint.match(/SELECT[^;]*/)[0]), [])
+    }
+  })
+}
+
+test('the last check reads no table', async (t) => {
+  const hide = { postgres: 'SET LOCAL search_path = pg_catalog', mysql: 'USE information_schema' }
+  await locks.lock('a').transaction(await open(t, connection), (tx) => tx.query(hide[dialect]))
 })
 
 test('wrong arguments fail before any work', async () => {
@@ -98,25 +158,30 @@ if (dialect === 'postgres') {
     assert.deepEqual(await rows('SELECT balance FROM accounts'), [{ balance: 42 }])
   })
 
+  test('readers of a new name run together under REPEATABLE READ', async (t) => {
+    const options = '-c default_transaction_isolation=repeatable\\ read'
+    const db = await open(t, () => new pg.Pool({ connectionString: url, options }))
+    const read = (name) => locks.lock(name, { shared: true }).transaction(db, () => {})
+    for (let it = 0; it < 10; it++) await Promise.all(Array(4).fill(`new/${it}`).map(read))
+  })
+
   test('the error of an idle transaction names the option', async () => {
     const work = (db) => once(db, 'error')
     const call = locks.lock('a').transaction(admin, work, { idleTimeout: 500 })
     await assert.rejects(call, /idle-in-transaction timeout.*idleTimeout/)
   })
 
-  test('a failed commit is reported as such, also after a loss', async () => {
+  test('a failed commit is reported as such, also after a loss', async (t) => {
     await rows('CREATE TABLE tickets (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)')
-    const call = locks.lock('a').transaction(admin, async (db) => {
-      await db.query('INSERT INTO tickets VALUES (1), (1)')
-      const send = db.query
-      db.query = async (...all) => {
-        if (all[0] === 'COMMIT') {
-          delete db.query
-          await locks.simulateLoss('a')
-        }
-        return send.apply(db, all)
-      }
-    })
+    const db = await open(t, connection)
+    const send = db.query.bind(db)
+    db.query = async (...all) => {
+      if (all[0] === 'COMMIT') await locks.simulateLoss('a')
+      return send(...all)
+    }
+    const call = locks
+      .lock('a')
+      .transaction(db, (tx) => tx.query('INSERT INTO tickets VALUES (1), (1)'))
     await assert.rejects(call, { code: '23505' })
     await rows('DROP TABLE tickets')
   })
