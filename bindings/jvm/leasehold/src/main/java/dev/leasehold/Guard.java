@@ -306,7 +306,7 @@ public final class Guard implements AutoCloseable {
     return Call.withoutResult(() -> perform("extend", Options.NONE.with("ttl", ttl).json()));
   }
 
-  private Json perform(String... request) {
+  Json perform(String... request) {
     try {
       return handle.call(request);
     } catch (ClientClosedException removed) {

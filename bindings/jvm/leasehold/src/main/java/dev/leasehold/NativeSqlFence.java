@@ -24,44 +24,59 @@ final class NativeSqlFence implements SqlFence {
   private NativeSqlFence() {}
 
   @Override
-  public void claim(
-      Connection db,
-      @Nullable Boolean inTransaction,
-      Map<String, Object> request,
-      Map<String, Object> options)
-      throws SQLException {
-    run(db, inTransaction, "claim", Json.encode(request), Json.encode(options));
+  public Steps claim(
+      @Nullable Boolean inTransaction, Map<String, Object> request, Map<String, Object> options) {
+    NativeLibrary.load();
+    Json steps = Native.call(Native.LIBRARY, "claim", Json.encode(request), Json.encode(options));
+    return new NativeSteps(steps.number(), inTransaction);
   }
 
   @Override
-  public void createTable(Connection db, String dialect) throws SQLException {
-    run(db, null, "createTable", dialect);
+  public Steps transaction(
+      Guard guard,
+      @Nullable Boolean inTransaction,
+      Map<String, Object> request,
+      Map<String, Object> options) {
+    Json steps = guard.perform("transaction", Json.encode(request), Json.encode(options));
+    return new NativeSteps(steps.number(), inTransaction);
   }
 
-  private static void run(Connection db, @Nullable Boolean inTransaction, String... operation)
-      throws SQLException {
+  @Override
+  public Steps createTable(String dialect) {
     NativeLibrary.load();
-    long steps = Native.call(Native.LIBRARY, operation).number();
-    try {
+    return new NativeSteps(Native.call(Native.LIBRARY, "createTable", dialect).number(), null);
+  }
+
+  private record NativeSteps(long handle, @Nullable Boolean inTransaction) implements Steps {
+    @Override
+    public boolean run(Connection db) throws SQLException {
       List<@Nullable String> row = List.of();
       SQLException error = null;
+      SQLException lastError = null;
       while (true) {
-        Json step = next(steps, row, error, inTransaction);
+        Json step = next(handle, row, error, inTransaction);
         if (step.value() instanceof String end) {
-          if (end.equals("done")) {
-            return;
+          if (end.equals("rethrow")) {
+            throw Objects.requireNonNull(lastError);
+          } else if (end.equals("commit")) {
+            // Not through the framework, whose listeners would take it for a commit of the work.
+            db.commit();
           }
-          throw Objects.requireNonNull(error);
+          return end.equals("done");
         }
         try {
           row = firstRow(db, step.at(0).text(), step.at(1).list(NativeSqlFence::parameter));
           error = null;
         } catch (SQLException failure) {
           error = failure;
+          lastError = failure;
         }
       }
-    } finally {
-      Native.remove(steps);
+    }
+
+    @Override
+    public void close() {
+      Native.remove(handle);
     }
   }
 

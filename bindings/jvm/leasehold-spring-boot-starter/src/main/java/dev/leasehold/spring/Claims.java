@@ -8,8 +8,11 @@ import dev.leasehold.jdbc.Fences;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import javax.sql.DataSource;
+import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
 
 /** {@link Fences} on Spring's connections. */
@@ -18,9 +21,24 @@ final class Claims {
 
   /** Claims in the current transaction on {@code source}. */
   static void claim(DataSource source, Guard guard, List<ClaimOption> options) {
+    var chosen = checksIsolation() ? options : List.of(ClaimOption.SKIP_ISOLATION_CHECK);
+    claim(
+        source,
+        connection -> {
+          Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
+          return true;
+        });
+  }
+
+  /** Runs {@code claim} in the current transaction on {@code source}, and returns its result. */
+  static boolean claim(DataSource source, ConnectionCallback<Boolean> claim) {
     try {
       EarlierReads.refuse();
-      send(source, guard, options);
+      if (TestTransactions.isRolledBack()) {
+        // A test's schema is often generated from the entities, without the migrations.
+        createTable(source);
+      }
+      return Objects.requireNonNull(new JdbcTemplate(source).execute(claim));
     } catch (IllegalStateException | LockLostException rejection) {
       // The work may swallow it, and only PostgreSQL then refuses the commit by itself.
       PendingCommit.current().ifPresent(it -> it.veto(rejection));
@@ -28,19 +46,15 @@ final class Claims {
     }
   }
 
-  private static void send(DataSource source, Guard guard, List<ClaimOption> options) {
-    boolean isTest = TestTransactions.isRolledBack();
-    if (isTest) {
-      // A test's schema is often generated from the entities, without the migrations.
-      createTable(source);
-    }
-    // A test has already written its fixtures in the transaction.
-    var chosen = isTest ? List.of(ClaimOption.SKIP_ISOLATION_CHECK) : options;
-    new JdbcTemplate(source)
-        .execute((Connection connection) -> {
-          Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
-          return true;
-        });
+  /** Throws unless a claim accepts {@code timeout}. */
+  static Duration validIdleTimeout(Duration timeout) {
+    var _ = ClaimOption.idleTimeout(timeout);
+    return timeout;
+  }
+
+  /** A test has already written its fixtures in the transaction. */
+  static boolean checksIsolation() {
+    return !TestTransactions.isRolledBack();
   }
 
   /**

@@ -5,11 +5,12 @@ import static org.springframework.transaction.TransactionDefinition.PROPAGATION_
 import dev.leasehold.Guard;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.internal.LazyTypes;
+import dev.leasehold.internal.TransactionClaim;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
 import java.time.Duration;
-import java.util.List;
 import java.util.Objects;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Stream;
@@ -30,7 +31,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 public final class FencedTransactions {
   private final DataSource dataSource;
   private final TransactionOperations transactions;
-  private final List<ClaimOption> defaults;
+  private final @Nullable Duration idleTimeout;
 
   /**
    * Creates one for a database.
@@ -40,12 +41,12 @@ public final class FencedTransactions {
    *     does
    */
   public FencedTransactions(DataSource dataSource, TransactionOperations transactions) {
-    this(dataSource, transactions, List.of());
+    this(dataSource, transactions, null);
   }
 
   private FencedTransactions(
-      DataSource dataSource, TransactionOperations transactions, List<ClaimOption> defaults) {
-    this.defaults = defaults;
+      DataSource dataSource, TransactionOperations transactions, @Nullable Duration idleTimeout) {
+    this.idleTimeout = idleTimeout;
     // Spring binds a transaction to the target of such a proxy.
     this.dataSource =
         dataSource instanceof TransactionAwareDataSourceProxy proxy
@@ -57,15 +58,19 @@ public final class FencedTransactions {
   /** {@return a copy whose claims have this {@link ClaimOption#idleTimeout}} */
   public FencedTransactions withIdleTimeout(Duration timeout) {
     return new FencedTransactions(
-        dataSource, transactions, List.of(ClaimOption.idleTimeout(timeout)));
+        dataSource, transactions, Claims.validIdleTimeout(timeout));
   }
 
   /**
    * Acquires the lock, begins a transaction, claims, runs {@code work}, commits, and releases. A
    * loss that is noticed only after the commit is logged, because the claim has protected the data.
    *
+   * <p>The holders of a read lock or a semaphore run together: they only read the mark, under a
+   * shared row lock.
+   *
    * @throws dev.leasehold.LockLostException if the lock was lost; the transaction was rolled back
-   * @throws dev.leasehold.LockBusyException if the wait for the lock timed out
+   * @throws dev.leasehold.LockBusyException if the wait for the lock timed out, or that for an
+   *     earlier holder's open transaction
    * @throws IllegalTransactionStateException inside an open transaction, unless this one has {@code
    *     REQUIRES_NEW} or that is a test's and will be rolled back
    */
@@ -86,11 +91,23 @@ public final class FencedTransactions {
           LazyTypes.requireFinished(result, "wait for it in the work, or start it after execute()");
           return result;
         };
-    TransactionCallback<T> callback =
-        status -> transaction.inside(guard, status, () -> claim(guard), step);
-    try {
-      return new LockContext.Frame(guard, null)
-          .run(() -> transaction.outside(guard, () -> operations.execute(callback)));
+    try (TransactionClaim claim = transaction.restartableClaim(guard, idleTimeout)) {
+      BooleanSupplier preparation =
+          () -> {
+            requireTransaction();
+            return transaction.claim(dataSource, claim);
+          };
+      TransactionCallback<T> callback =
+          status -> transaction.inside(guard, status, preparation, step);
+      var frame = new LockContext.Frame(guard, null);
+      while (true) {
+        T result = frame.run(() -> transaction.outside(guard, () -> operations.execute(callback)));
+        if (!transaction.takeRestart()) {
+          return result;
+        } else if (Thread.interrupted()) {
+          throw new InterruptedException("interrupted while claiming " + lock.names());
+        }
+      }
     } finally {
       LockContext.releaseQuietly(guard);
     }
@@ -117,13 +134,18 @@ public final class FencedTransactions {
    * @throws IllegalTransactionStateException unless a transaction is active on this data source
    */
   public void claim(Guard guard, ClaimOption... options) {
+    requireTransaction();
+    var defaults = Stream.ofNullable(idleTimeout).map(ClaimOption::idleTimeout);
+    Claims.claim(dataSource, guard, Stream.concat(defaults, Stream.of(options)).toList());
+  }
+
+  private void requireTransaction() {
     if (!TransactionSynchronizationManager.isActualTransactionActive()
         || !TransactionSynchronizationManager.hasResource(dataSource)) {
       throw new IllegalTransactionStateException(
           "no transaction is active on this DataSource, so the claim would protect nothing; call"
               + " claim() first in a @Transactional method, or use execute()");
     }
-    Claims.claim(dataSource, guard, Stream.concat(defaults.stream(), Stream.of(options)).toList());
   }
 
   /** The same transactions, but they never join one that has ended. */

@@ -3,7 +3,6 @@ package dev.leasehold.spring;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.internal.LazyTypes;
-import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.spring.LockName.Place;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
@@ -36,7 +35,7 @@ record LockedMethod(
     @Nullable Duration waitFor,
     @Nullable Duration ttl,
     boolean fence,
-    List<ClaimOption> claimOptions,
+    @Nullable Duration idleTimeout,
     boolean checkInnerCommits,
     AtomicBoolean hasWarnedOfCommit) {
   /** Results whose work goes on after the return, with no way to learn when it ends. */
@@ -80,7 +79,7 @@ record LockedMethod(
           duration(resolve.apply(annotation.waitFor())),
           duration(resolve.apply(annotation.ttl())),
           annotation.fence(),
-          idleTimeout == null ? List.of() : List.of(ClaimOption.idleTimeout(idleTimeout)),
+          idleTimeout == null ? null : Claims.validIdleTimeout(idleTimeout),
           annotation.checkInnerCommits(),
           new AtomicBoolean());
     } catch (RuntimeException failure) {

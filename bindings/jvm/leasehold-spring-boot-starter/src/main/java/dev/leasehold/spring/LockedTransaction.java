@@ -3,21 +3,27 @@ package dev.leasehold.spring;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.getResourceMap;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
 import static org.springframework.transaction.support.TransactionSynchronizationManager.isSynchronizationActive;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
 
 import dev.leasehold.Guard;
 import dev.leasehold.LockLostException;
 import dev.leasehold.internal.Causes;
-import dev.leasehold.jdbc.ClaimOption;
+import dev.leasehold.internal.TransactionClaim;
 import dev.leasehold.spring.LockContext.Step;
+import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.BooleanSupplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.support.TransactionSynchronization;
 
 /** The rules for one transaction under a lock, for the annotation and for {@code execute}. */
 final class LockedTransaction {
@@ -35,6 +41,8 @@ final class LockedTransaction {
   private @Nullable Throwable failure;
 
   private @Nullable LockLostException loss;
+  private final Map<DataSource, TransactionClaim> claims = new HashMap<>();
+  private boolean mustRestart;
 
   /**
    * Notes the thread's transaction before the lock is acquired.
@@ -81,22 +89,33 @@ final class LockedTransaction {
     }
   }
 
-  /** Runs in the transaction. It rolls back if {@code preparation} fails or the lock is lost. */
+  /**
+   * Runs in the transaction. It rolls back if {@code preparation} fails or the lock is lost. If
+   * that returns false, it rolls back and returns null, and the caller begins another transaction.
+   */
+  @SuppressWarnings("NullAway") // the caller discards that null
   <T extends @Nullable Object, E extends Throwable> T inside(
-      Guard guard, TransactionStatus status, Runnable preparation, Step<T, E> work) throws E {
+      Guard guard, TransactionStatus status, BooleanSupplier preparation, Step<T, E> work)
+      throws E {
     boolean isPrepared = false;
     try {
       if (!status.isNewTransaction() && !joinsTest) {
         throw joining();
       }
-      preparation.run();
+      if (!preparation.getAsBoolean()) {
+        status.setRollbackOnly();
+        mustRestart = true;
+        return null;
+      }
       isPrepared = true;
       T result = work.run();
       guard.check();
+      if (!joinsTest && !claims.isEmpty()) {
+        registerSynchronization(new LastCheck(guard));
+      }
       return result;
     } catch (Throwable thrown) {
-      failure = thrown;
-      loss = lossOf(guard);
+      note(guard, thrown);
       if (!isPrepared || loss != null) {
         // The method's rollback rules might let this exception commit.
         status.setRollbackOnly();
@@ -105,8 +124,26 @@ final class LockedTransaction {
     }
   }
 
+  /** Whether the last transaction was rolled back so that its claim goes on in another. */
+  boolean takeRestart() {
+    boolean restarts = mustRestart;
+    mustRestart = false;
+    return restarts;
+  }
+
+  /** A claim that can go on in a new transaction, unless it joins a test's. */
+  TransactionClaim restartableClaim(Guard guard, @Nullable Duration idleTimeout) {
+    return new TransactionClaim(guard, idleTimeout, Claims.checksIsolation(), !joinsTest);
+  }
+
+  /** Claims on {@code source}. Returns false if the claim goes on in a new transaction. */
+  boolean claim(DataSource source, TransactionClaim claim) {
+    claims.put(source, claim);
+    return Claims.claim(source, claim::claim);
+  }
+
   /** Claims wherever this transaction has bound a connection. */
-  void claimOnItsDataSource(Guard guard, List<ClaimOption> options) {
+  void claimOnItsDataSource(Guard guard, @Nullable Duration idleTimeout) {
     var bound = new HashMap<>(getResourceMap());
     if (!joinsTest) {
       bound.entrySet().removeAll(earlier.entrySet());
@@ -117,7 +154,42 @@ final class LockedTransaction {
           "the transaction of %s has no JDBC connection to claim on; set fence = false"
               .formatted(caller));
     }
-    sources.forEach(it -> Claims.claim(it, guard, options));
+    for (DataSource source : sources) {
+      // A restart would repeat the application's advice between the lock and the transaction.
+      try (var claim = new TransactionClaim(guard, idleTimeout, Claims.checksIsolation(), false)) {
+        claim(source, claim);
+      }
+    }
+  }
+
+  /**
+   * Refuses a commit that would store nothing, because the work has caught a query's error. Spring
+   * does not call it if the transaction is to be rolled back anyway.
+   */
+  private final class LastCheck implements TransactionSynchronization {
+    private final Guard guard;
+
+    LastCheck(Guard guard) {
+      this.guard = guard;
+    }
+
+    @Override
+    public void beforeCommit(boolean readOnly) {
+      try {
+        claims.forEach((source, claim) -> new JdbcTemplate(source).execute((Connection db) -> {
+          claim.checkBeforeCommit(db);
+          return true;
+        }));
+      } catch (RuntimeException thrown) {
+        note(guard, thrown);
+        throw thrown;
+      }
+    }
+  }
+
+  private void note(Guard guard, Throwable thrown) {
+    failure = thrown;
+    loss = lossOf(guard);
   }
 
   /** Throws a clearer exception than that of a connection which the database has closed. */
@@ -143,7 +215,8 @@ final class LockedTransaction {
     return new IllegalTransactionStateException(
         caller
             + " cannot start inside a transaction, which may have read stale rows and would commit"
-            + " after the release; remove @Transactional from its callers, or use REQUIRES_NEW");
+            + " after the release; take the lock outside the transaction: remove @Transactional from"
+            + " its callers, or move the lock to the outermost of them");
   }
 
   private static boolean isIdleTimeout(@Nullable Throwable thrown) {

@@ -202,8 +202,9 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
           status,
           () -> {
             if (method.fence() && !Objects.requireNonNull(attribute).isReadOnly()) {
-              transaction.claimOnItsDataSource(guard, method.claimOptions());
+              transaction.claimOnItsDataSource(guard, method.idleTimeout());
             }
+            return true;
           },
           () -> returned = inner.proceed());
     }

@@ -179,7 +179,9 @@ class AnnotatedTransactionsTest {
     var apart = new FencedTransactions(context.getBean(DataSource.class), template);
     transactions.executeWithoutResult(status -> {
       assertThatThrownBy(() -> service.write(this::deposit))
-          .isInstanceOf(IllegalTransactionStateException.class);
+          .isInstanceOf(IllegalTransactionStateException.class)
+          .hasMessageContaining("take the lock outside the transaction")
+          .hasMessageNotContaining("REQUIRES_NEW");
       assertThatThrownBy(() -> service.withoutTransaction(this::deposit))
           .isInstanceOf(IllegalTransactionStateException.class);
       assertDoesNotThrow(() -> service.writeApart(this::deposit));

@@ -10,8 +10,6 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.time.Duration;
-import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
@@ -76,25 +74,19 @@ public final class Fences {
    * it as you would any other DDL.
    */
   public static void createTable(Connection connection) throws SQLException {
-    SqlFence.get().createTable(connection, dialect(connection));
+    try (var steps = SqlFence.get().createTable(SqlFence.dialect(connection))) {
+      steps.run(connection);
+    }
   }
 
   private static void claim(
       Connection db, Map<String, Long> tokens, @Nullable Duration ttl, ClaimOption[] options)
       throws SQLException {
-    String dialect = dialect(db);
-    Map<String, Object> request = new HashMap<>();
-    request.put("dialect", dialect);
-    request.put(
-        "tokens",
-        tokens.entrySet().stream().map(it -> List.of(it.getKey(), it.getValue())).toList());
-    if (ttl != null) {
-      request.put("ttl", ttl);
+    Map<String, Object> request = SqlFence.request(db, tokens, ttl);
+    Boolean known = SqlFence.isInTransaction(db);
+    try (var steps = SqlFence.get().claim(known, request, ClaimOption.byName(options))) {
+      steps.run(db);
     }
-    boolean isInside = !db.getAutoCommit();
-    // On MySQL it matters whether the transaction has begun, which only the server knows.
-    Boolean known = (isInside && dialect.equals("mysql")) ? null : Boolean.valueOf(isInside);
-    SqlFence.get().claim(db, known, request, ClaimOption.byName(options));
   }
 
   /**
@@ -103,25 +95,11 @@ public final class Fences {
    */
   private static void abort(Connection db) {
     try (Statement statement = db.createStatement()) {
-      if (dialect(db).equals("postgres")) {
+      if (SqlFence.dialect(db).equals("postgres")) {
         statement.execute("SELECT CAST('the claim was rejected' AS integer)");
       }
     } catch (SQLException intended) {
       // Any error aborts a transaction of PostgreSQL.
     }
-  }
-
-  private static String dialect(Connection db) throws SQLException {
-    String product = db.getMetaData().getDatabaseProductName();
-    return switch (product) {
-      case "PostgreSQL" -> "postgres";
-      case "MySQL", "MariaDB" -> "mysql";
-      case "SQLite" -> "sqlite";
-      case "H2" -> "h2";
-      default ->
-          throw new UnsupportedFeatureException(
-              "claim supports PostgreSQL, MySQL, MariaDB, SQLite and H2, but not " + product,
-              "keep guard.fencingToken() in a column, and compare it in the statement that writes");
-    };
   }
 }
