@@ -57,8 +57,7 @@ public final class FencedTransactions {
 
   /** {@return a copy whose claims have this {@link ClaimOption#idleTimeout}} */
   public FencedTransactions withIdleTimeout(Duration timeout) {
-    return new FencedTransactions(
-        dataSource, transactions, Claims.validIdleTimeout(timeout));
+    return new FencedTransactions(dataSource, transactions, Claims.validIdleTimeout(timeout));
   }
 
   /**

@@ -176,10 +176,12 @@ final class LockedTransaction {
     @Override
     public void beforeCommit(boolean readOnly) {
       try {
-        claims.forEach((source, claim) -> new JdbcTemplate(source).execute((Connection db) -> {
-          claim.checkBeforeCommit(db);
-          return true;
-        }));
+        claims.forEach((source, claim) ->
+            new JdbcTemplate(source)
+                .execute((Connection db) -> {
+                  claim.checkBeforeCommit(db);
+                  return true;
+                }));
       } catch (RuntimeException thrown) {
         note(guard, thrown);
         throw thrown;

@@ -47,7 +47,9 @@ public interface SqlFence {
 
   /** Statements that the native library chooses one by one. */
   interface Steps extends AutoCloseable {
-    /** {@return true at their end, and false if they go on after a rollback, in a new transaction} */
+    /**
+     * {@return true at their end, and false if they go on after a rollback, in a new transaction}
+     */
     boolean run(Connection db) throws SQLException;
 
     @Override
