@@ -115,7 +115,25 @@ export async function testTransactions(t, { dialect, db, query, rows, other, isP
     })
   }
 
+  for (const [type, options] of Object.entries(SHARED)) {
+    await test(`a ${type} leaves the mark, and fails if it is newer`, 1, async ({ locks }) => {
+      const lock = locks.lock('accounts/7', options)
+      await rows("INSERT INTO fences VALUES ('accounts/7', 1)")
+      await lock.transaction(db, deposit)
+      assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), 1)
+      await rows('UPDATE fences SET fence = 9007199254740991')
+      await assert.rejects(lock.transaction(db, deposit), Stale)
+    })
+  }
+
+  await test('a semaphore of one claims', 0, async ({ locks }) => {
+    const lock = locks.lock('accounts/7', { permits: 1 })
+    const token = await lock.transaction(db, (_, guard) => guard.fencingToken)
+    assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), token)
+  })
+
   // MySQL and SQLite roll back by themselves after some errors, such as a deadlock.
+  // These tests come last on SQLite, where TypeORM's one connection does not recover from them.
   const rollBack = (tx) => query(tx, 'ROLLBACK').catch(() => {})
   if (dialect === 'mysql') {
     await test('DDL, which commits, is not taken for a rollback', 1, async ({ lock }) => {
@@ -140,23 +158,6 @@ export async function testTransactions(t, { dialect, db, query, rows, other, isP
       await assert.rejects(call, /transaction ended before|TRANSACTION_CLOSED|Failed query/)
     })
   }
-
-  for (const [type, options] of Object.entries(SHARED)) {
-    await test(`a ${type} leaves the mark, and fails if it is newer`, 1, async ({ locks }) => {
-      const lock = locks.lock('accounts/7', options)
-      await rows("INSERT INTO fences VALUES ('accounts/7', 1)")
-      await lock.transaction(db, deposit)
-      assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), 1)
-      await rows('UPDATE fences SET fence = 9007199254740991')
-      await assert.rejects(lock.transaction(db, deposit), Stale)
-    })
-  }
-
-  await test('a semaphore of one claims', 0, async ({ locks }) => {
-    const lock = locks.lock('accounts/7', { permits: 1 })
-    const token = await lock.transaction(db, (_, guard) => guard.fencingToken)
-    assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), token)
-  })
 
   if (dialect === 'sqlite') return
 
