@@ -35,14 +35,7 @@ export async function transactOnLoan({ connection, end }: Loan, body: Body): Pro
 }
 
 /** The methods of `pg` and `mysql2` that send a statement. */
-const SENDING = new Set<unknown>([
-  'query',
-  'execute',
-  'prepare',
-  'beginTransaction',
-  'commit',
-  'rollback',
-])
+const SENDING = ['query', 'execute', 'prepare', 'beginTransaction', 'commit', 'rollback']
 
 /**
  * Gives `body` a view of the connection that refuses statements once `body` has ended. They would be
@@ -50,13 +43,20 @@ const SENDING = new Set<unknown>([
  */
 async function lend(connection: Queryable, body: Body): Promise<void> {
   let hasEnded = false
-  const get = (target: Queryable, key: string | symbol) => {
-    const member = Reflect.get(target, key)
-    if (!SENDING.has(key) || typeof member !== 'function') return member
-    return (...all: unknown[]) => (hasEnded ? refuse(all) : member.apply(target, all))
+  // These belong to the view, so that work which replaces one does not change the connection.
+  const senders: Record<string | symbol, unknown> = Object.create(null)
+  for (const key of SENDING) {
+    if (typeof Reflect.get(connection, key) !== 'function') continue
+    senders[key] = (...all: unknown[]) =>
+      hasEnded ? refuse(all) : Reflect.get(connection, key).apply(connection, all)
   }
+  const ownerOf = (key: string | symbol) => (key in senders ? senders : connection)
+  const view = new Proxy(connection, {
+    get: (_, key) => Reflect.get(ownerOf(key), key),
+    set: (_, key, value) => Reflect.set(ownerOf(key), key, value),
+  })
   try {
-    await body(new Proxy(connection, { get }))
+    await body(view)
   } finally {
     hasEnded = true
   }

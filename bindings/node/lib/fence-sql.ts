@@ -88,5 +88,7 @@ function next(steps: Steps, outcome: Outcome, failure?: { cause: unknown }): Ste
 function textOf(error: unknown): string {
   if (!error) return ''
   const { code, sqlState, message, cause } = error as Record<string, unknown>
-  return `${code} ${sqlState} ${message}\n${textOf(cause)}`.toWellFormed()
+  // Drizzle quotes the parameters, and a lock's name may look like a code.
+  const [text] = `${message}`.split('\nparams: ')
+  return `${code} ${sqlState} ${text}\n${textOf(cause)}`.toWellFormed()
 }

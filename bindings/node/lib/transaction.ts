@@ -117,7 +117,7 @@ export async function transaction<Db, T>(
   try {
     return await lock.run(locked, { signal })
   } catch (error) {
-    // Once the checks have passed, only the commit decides. The claim protects it from a later loss.
+    // Once the checks have passed, only the commit decides. A later writer waits for it.
     if (committing) return committing
     throw error
   }

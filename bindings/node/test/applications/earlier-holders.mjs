@@ -26,7 +26,8 @@ export async function frozenHolder(locks, name, db, { work, ...options } = {}) {
 /** Resolves once a statement waits for a row. Fails if `call` settles first. */
 export function untilBlocked({ dialect, rows }, call) {
   const waiting = {
-    postgres: 'SELECT count(*) AS "Value" FROM pg_locks WHERE NOT granted',
+    postgres: `SELECT count(*) AS "Value" FROM pg_stat_activity
+      WHERE datname = current_database() AND wait_event_type = 'Lock'`,
     mysql: "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'",
   }[dialect]
   const blocked = until(async () => Number((await rows(waiting))[0].Value) > 0)

@@ -116,14 +116,22 @@ export async function testTransactions(t, { dialect, db, query, rows, other, isP
   }
 
   for (const [type, options] of Object.entries(SHARED)) {
-    await test(`a ${type} leaves the mark, and fails if it is newer`, 1, async ({ locks }) => {
-      const lock = locks.lock('accounts/7', options)
-      await rows("INSERT INTO fences VALUES ('accounts/7', 1)")
-      await lock.transaction(db, deposit)
-      assert.equal(Number((await rows('SELECT fence FROM fences'))[0].fence), 1)
-      await rows('UPDATE fences SET fence = 9007199254740991')
-      await assert.rejects(lock.transaction(db, deposit), Stale)
-    })
+    await test(
+      `a ${type} fails on a newer mark, and raises it only on SQLite`,
+      1,
+      async ({ locks }) => {
+        const lock = locks.lock('accounts/7', options)
+        await rows("INSERT INTO fences VALUES ('accounts/7', 1)")
+        const token = await lock.transaction(
+          db,
+          depositAnd((_, guard) => guard.fencingToken),
+        )
+        const [{ fence }] = await rows('SELECT fence FROM fences')
+        assert.equal(Number(fence), dialect === 'sqlite' ? token : 1)
+        await rows('UPDATE fences SET fence = 9007199254740991')
+        await assert.rejects(lock.transaction(db, deposit), Stale)
+      },
+    )
   }
 
   await test('a semaphore of one claims', 0, async ({ locks }) => {

@@ -92,6 +92,32 @@ for (const [name, create] of Object.entries({ pool, connection })) {
   })
 }
 
+test('work that patches and restores tx.query leaves the connection usable', async (t) => {
+  const db = await open(t, connection)
+  const sent = []
+  await locks.lock('a').transaction(db, async (tx) => {
+    const send = tx.query
+    tx.query = (sql) => sent.push(sql) && send(sql)
+    await tx.query('UPDATE accounts SET balance = 2')
+    tx.query = send
+  })
+  assert.equal(sent.length, 1)
+  assert.deepEqual(await query(db, 'SELECT balance FROM accounts'), [{ balance: 2 }])
+})
+
+test('a parameter that an error quotes is not taken for its code', async (t) => {
+  const db = await open(t, connection)
+  const send = db.query.bind(db)
+  let attempts = 0
+  db.query = async (sql, values) => {
+    if (!values?.includes('accounts/40001')) return send(sql, values)
+    attempts++
+    throw new Error(`Failed query: INSERT\nparams: ${values}`) // as Drizzle does
+  }
+  await assert.rejects(locks.lock('accounts/40001').transaction(db, assert.fail), /Failed query/)
+  assert.equal(attempts, 1)
+})
+
 const types = { writer: {}, reader: { shared: true } }
 for (const [first, second] of [
   ['writer', 'reader'],
