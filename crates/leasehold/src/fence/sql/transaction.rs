@@ -31,7 +31,7 @@ const READ: &str = "SELECT fence FROM fences WHERE resource = ?";
 #[derive(Debug)]
 pub struct LockedTransaction {
     request: Request,
-    /// An exclusive holder raises the marks, and the others only read them.
+    /// An exclusive holder raises the marks. The others only read them, on PostgreSQL and MySQL.
     is_exclusive: bool,
     /// Whether the driver can end the transaction before the work, and begin another.
     can_restart: bool,
@@ -105,7 +105,7 @@ impl LockedTransaction {
             let reason =
                 "the transaction ended before the work did, so its changes may not be stored";
             let hint = "let the work pass on the errors of its queries, such as a deadlock, and \
-                        send no COMMIT or ROLLBACK";
+                        send no COMMIT or ROLLBACK; on MySQL, DDL such as TRUNCATE commits too";
             match is_intact {
                 true => Ok(()),
                 false => Err(Error::invalid(reason, hint).into()),
@@ -118,9 +118,9 @@ impl LockedTransaction {
         let began = self.clock.now();
         let waited = || self.clock.now() - began;
         let (mut limit, mut conflicts, mut has_added) = (self.wait, 0, false);
-        let mut access = match self.is_exclusive {
-            true => Access::Raise,
-            false => Access::Share,
+        let mut access = match self.request.dialect {
+            Dialect::Postgres | Dialect::Mysql if !self.is_exclusive => Access::Share,
+            _ => Access::Raise,
         };
         loop {
             let patience = match self.can_restart {
@@ -202,26 +202,17 @@ impl LockedTransaction {
     /// Reads the marks under shared row locks, and refuses a newer one.
     async fn share(&self, session: &Session, patience: Duration) -> Result<Option<&str>> {
         let request = &self.request;
-        match request.dialect {
-            Dialect::Mysql if !request.is_fresh => {
-                request.check_mysql(session).await?;
-            }
-            // It has no row locks. A transaction that reads first could not wait to write later.
-            Dialect::Sqlite => {
-                let write = "UPDATE fences SET fence = fence WHERE 0";
-                session.run(write, Vec::new()).await?;
-            }
-            _ => {}
+        if request.dialect == Dialect::Mysql && !request.is_fresh {
+            request.check_mysql(session).await?;
         }
         for (name, &token) in &request.tokens {
             let resource = request.resource(name);
             let (sql, values) = match request.dialect {
                 Dialect::Postgres => request.timeouts(Some(patience)).share(resource),
-                Dialect::Mysql => (format!("{READ} LOCK IN SHARE MODE"), vec![resource]),
-                Dialect::Sqlite | Dialect::H2 => (READ.into(), vec![resource]),
+                _ => (format!("{READ} LOCK IN SHARE MODE"), vec![resource]),
             };
             let row = session.run(&sql, values).await?;
-            if row.is_empty() && matches!(request.dialect, Dialect::Postgres | Dialect::Mysql) {
+            if row.is_empty() {
                 return Ok(Some(name));
             }
             let mark = number(row.first());

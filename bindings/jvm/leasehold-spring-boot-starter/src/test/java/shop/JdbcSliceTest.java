@@ -11,6 +11,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.jdbc.test.autoconfigure.JdbcTest;
 import org.springframework.context.annotation.Import;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.test.annotation.Commit;
 import org.springframework.test.context.transaction.TestTransaction;
 import org.springframework.transaction.IllegalTransactionStateException;
@@ -23,6 +24,7 @@ class JdbcSliceTest {
   @Autowired Leasehold locks;
   @Autowired FencedTransactions fenced;
   @Autowired Service service;
+  @Autowired JdbcTemplate jdbc;
 
   static class Service {
     @Transactional
@@ -36,6 +38,13 @@ class JdbcSliceTest {
     assertThat(fenced.execute(locks.lock("a"), Guard::isHeld)).isTrue();
     assertThatThrownBy(() -> service.write(() -> fenced.execute(locks.lock("a"), Guard::isHeld)))
         .isInstanceOf(IllegalTransactionStateException.class);
+  }
+
+  @Test
+  void aReaderClaimsBecauseH2HasNoSharedRowLocks() throws Exception {
+    long token = fenced.execute(locks.readLock("a"), Guard::fencingToken);
+    assertThat(jdbc.queryForList("SELECT fence FROM fences WHERE resource = 'a'", Long.class))
+        .containsExactly(token);
   }
 
   @Test

@@ -64,8 +64,8 @@ public final class FencedTransactions {
    * Acquires the lock, begins a transaction, claims, runs {@code work}, commits, and releases. A
    * loss that is noticed only after the commit is logged, because the claim has protected the data.
    *
-   * <p>The holders of a read lock or a semaphore run together: they only read the mark, under a
-   * shared row lock.
+   * <p>On PostgreSQL and MySQL, the holders of a read lock or a semaphore run together: they only
+   * read the mark, under a shared row lock.
    *
    * @throws dev.leasehold.LockLostException if the lock was lost; the transaction was rolled back
    * @throws dev.leasehold.LockBusyException if the wait for the lock timed out, or that for an
