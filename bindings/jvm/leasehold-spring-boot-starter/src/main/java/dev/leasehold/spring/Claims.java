@@ -23,22 +23,22 @@ final class Claims {
   static void claim(DataSource source, Guard guard, List<ClaimOption> options) {
     var chosen = checksIsolation() ? options : List.of(ClaimOption.SKIP_ISOLATION_CHECK);
     claim(
-        source,
+        new JdbcTemplate(source),
         connection -> {
           Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
           return true;
         });
   }
 
-  /** Runs {@code claim} in the current transaction on {@code source}, and returns its result. */
-  static boolean claim(DataSource source, ConnectionCallback<Boolean> claim) {
+  /** Runs {@code claim} in the current transaction of {@code jdbc}, and returns its result. */
+  static boolean claim(JdbcTemplate jdbc, ConnectionCallback<Boolean> claim) {
     try {
       EarlierReads.refuse();
       if (TestTransactions.isRolledBack()) {
         // A test's schema is often generated from the entities, without the migrations.
-        createTable(source);
+        createTable(Objects.requireNonNull(jdbc.getDataSource()));
       }
-      return Objects.requireNonNull(new JdbcTemplate(source).execute(claim));
+      return Objects.requireNonNull(jdbc.execute(claim));
     } catch (IllegalStateException | LockLostException rejection) {
       // The work may swallow it, and only PostgreSQL then refuses the commit by itself.
       PendingCommit.current().ifPresent(it -> it.veto(rejection));

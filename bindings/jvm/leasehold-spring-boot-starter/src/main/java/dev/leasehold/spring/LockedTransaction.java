@@ -6,6 +6,7 @@ import static org.springframework.transaction.support.TransactionSynchronization
 import static org.springframework.transaction.support.TransactionSynchronizationManager.registerSynchronization;
 
 import dev.leasehold.Guard;
+import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.LockLostException;
 import dev.leasehold.internal.Causes;
 import dev.leasehold.internal.TransactionClaim;
@@ -16,10 +17,10 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.function.BooleanSupplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
-import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionTimedOutException;
@@ -39,6 +40,9 @@ final class LockedTransaction {
 
   /** What the claim or the work threw, which a failed rollback hides. */
   private @Nullable Throwable failure;
+
+  /** The last check has refused to commit after that failure, which the caller still gets. */
+  private boolean keepsFailure;
 
   private @Nullable LockLostException loss;
   private final Map<DataSource, TransactionClaim> claims = new HashMap<>();
@@ -77,6 +81,7 @@ final class LockedTransaction {
   }
 
   /** Runs the whole transaction. */
+  @SuppressWarnings("unchecked") // the transaction's work has thrown it
   <T extends @Nullable Object, E extends Throwable> T outside(Guard guard, Step<T, E> transaction)
       throws E {
     // The release follows this transaction's commit, whichever other one is open.
@@ -85,6 +90,9 @@ final class LockedTransaction {
       return transaction.run();
     } catch (Throwable thrown) {
       explain(guard, thrown);
+      if (keepsFailure) {
+        throw (E) Objects.requireNonNull(failure);
+      }
       throw thrown;
     }
   }
@@ -99,6 +107,9 @@ final class LockedTransaction {
       throws E {
     boolean isPrepared = false;
     try {
+      // The application's advice may repeat the transaction under one lock.
+      failure = null;
+      keepsFailure = false;
       if (!status.isNewTransaction() && !joinsTest) {
         throw joining();
       }
@@ -110,9 +121,6 @@ final class LockedTransaction {
       isPrepared = true;
       T result = work.run();
       guard.check();
-      if (!joinsTest && !claims.isEmpty()) {
-        registerSynchronization(new LastCheck(guard));
-      }
       return result;
     } catch (Throwable thrown) {
       note(guard, thrown);
@@ -121,6 +129,11 @@ final class LockedTransaction {
         status.setRollbackOnly();
       }
       throw thrown;
+    } finally {
+      // Also after an exception, since a checked one commits.
+      if (!joinsTest && !claims.isEmpty()) {
+        registerSynchronization(new LastCheck(guard));
+      }
     }
   }
 
@@ -139,7 +152,7 @@ final class LockedTransaction {
   /** Claims on {@code source}. Returns false if the claim goes on in a new transaction. */
   boolean claim(DataSource source, TransactionClaim claim) {
     claims.put(source, claim);
-    return Claims.claim(source, claim::claim);
+    return Claims.claim(new LenientTemplate(source), claim::claim);
   }
 
   /** Claims wherever this transaction has bound a connection. */
@@ -177,13 +190,18 @@ final class LockedTransaction {
     public void beforeCommit(boolean readOnly) {
       try {
         claims.forEach((source, claim) ->
-            new JdbcTemplate(source)
+            new LenientTemplate(source)
                 .execute((Connection db) -> {
                   claim.checkBeforeCommit(db);
                   return true;
                 }));
       } catch (RuntimeException thrown) {
-        note(guard, thrown);
+        if (failure == null) {
+          note(guard, thrown);
+        } else if (thrown instanceof InvalidArgumentException) {
+          failure.addSuppressed(thrown);
+          keepsFailure = true;
+        }
         throw thrown;
       }
     }

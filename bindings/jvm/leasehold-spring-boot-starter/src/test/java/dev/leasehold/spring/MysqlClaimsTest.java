@@ -2,12 +2,18 @@ package dev.leasehold.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
+import dev.leasehold.Guard;
+import java.io.IOException;
 import java.net.URI;
+import java.sql.Connection;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
 class MysqlClaimsTest extends TransactionClaimsTest {
   @Override
@@ -38,6 +44,32 @@ class MysqlClaimsTest extends TransactionClaimsTest {
       assertThatThrownBy(call::execute).hasMessageContaining("transaction ended before the work");
     }
     assertThat(balance()).isZero();
+  }
+
+  @Test
+  void aCheckedExceptionAfterAHiddenRollbackCommitsNothing() {
+    Executable work =
+        () -> {
+          jdbc.execute("ROLLBACK");
+          deposit();
+          throw new IOException();
+        };
+    assertThatThrownBy(() -> service.write(work)).isInstanceOf(IOException.class);
+    assertThat(balance()).isZero();
+  }
+
+  @Test
+  void aClaimThatOutlastsTheTransactionsTimeoutRestoresTheSessionsTimeout() throws Exception {
+    var template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    template.setTimeout(1);
+    var hurried = new FencedTransactions(jdbc.getDataSource(), template);
+    try (Connection frozen = frozenHolder()) {
+      var thrown = catchThrowable(() -> hurried.execute(locks.lock("a"), Guard::fencingToken));
+      // The pool gives a thread its last connection again.
+      assertThat(ownTimeout()).isEqualTo(3);
+      assertThat(thrown).isNotNull();
+      frozen.rollback();
+    }
   }
 
   @Test

@@ -4,6 +4,7 @@ import static dev.leasehold.spring.Application.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowableOfType;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.getResource;
 
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
@@ -33,6 +34,7 @@ import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionOperations;
@@ -44,7 +46,7 @@ abstract class TransactionClaimsTest {
   @AutoClose("shutdownNow")
   private final ExecutorService threads = Executors.newCachedThreadPool();
 
-  private ConfigurableApplicationContext context;
+  ConfigurableApplicationContext context;
   Leasehold locks;
   FencedTransactions fenced;
   Service service;
@@ -103,6 +105,20 @@ abstract class TransactionClaimsTest {
       call.execute();
     }
     assertThat(balance()).isZero();
+  }
+
+  @Test
+  void workThatOutlastsTheTransactionsTimeoutAfterItsLastQueryCommitsAndReturns() throws Throwable {
+    Runnable work =
+        () -> {
+          deposit();
+          // The deadline of @Transactional(timeout) has passed.
+          ((ConnectionHolder) getResource(jdbc.getDataSource())).setTimeoutInMillis(-1);
+        };
+    for (Executable call : calls(work)) {
+      call.execute();
+    }
+    assertThat(balance()).isEqualTo(3);
   }
 
   @Test
@@ -197,7 +213,7 @@ abstract class TransactionClaimsTest {
     return locks.readLock("a");
   }
 
-  private Connection frozenHolder() throws SQLException {
+  Connection frozenHolder() throws SQLException {
     Connection db = context.getBean(DataSource.class).getConnection();
     db.setAutoCommit(false);
     Fences.claim(db, Map.of("a", 1L));
