@@ -13,7 +13,7 @@ use crate::{
     time::Wall,
 };
 
-const HEAD: [&str; 7] = [
+pub(super) const HEAD: [&str; 7] = [
     "DUE",
     "STARTED",
     "DURATION",
@@ -52,7 +52,7 @@ pub(super) fn array(history: &[JobHistoryEntry]) -> Value {
     history.iter().map(object).collect()
 }
 
-fn cells(entry: &JobHistoryEntry) -> [Option<String>; 7] {
+pub(super) fn cells(entry: &JobHistoryEntry) -> [Option<String>; 7] {
     let time = |it: SystemTime| Wall::from(it).to_seconds();
     let run = entry.run.as_ref();
     let miss = entry.miss.map(|it| match it.count {

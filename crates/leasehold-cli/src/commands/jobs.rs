@@ -292,7 +292,12 @@ fn no_jobs(prefix: Option<&str>, store: &Store) -> String {
 
 fn listing(jobs: &[JobRecord], is_verbose: bool) -> String {
     let has_cron = jobs.iter().any(|it| it.cron.is_some());
-    let head = [
+    let rows: Vec<_> = jobs.iter().map(|job| row(job, is_verbose)).collect();
+    table("", head(has_cron), &rows)
+}
+
+pub(super) const fn head(has_cron: bool) -> [&'static str; 12] {
+    [
         "NAME",
         if has_cron { "SCHEDULE" } else { "PERIOD" },
         "STATE",
@@ -305,9 +310,7 @@ fn listing(jobs: &[JobRecord], is_verbose: bool) -> String {
         "FENCING TOKEN",
         "SKIPPED",
         "PAUSED",
-    ];
-    let rows: Vec<_> = jobs.iter().map(|job| row(job, is_verbose)).collect();
-    table("", head, &rows)
+    ]
 }
 
 /// Warns of the jobs that a listing leaves out because their records are `damaged`.
@@ -329,12 +332,12 @@ fn report_damage(name: &str, error: Error, reporter: &Reporter) -> Result<String
     Ok(name.into())
 }
 
-fn repair(name: &str) -> String {
+pub(super) fn repair(name: &str) -> String {
     let lock = word(&format!("leasehold-job.{}", JobRecord::listed_name(name)));
     format!("delete the lock {lock} with the store's own tools; the next run writes a new record")
 }
 
-fn row(job: &JobRecord, verbose: bool) -> [String; 12] {
+pub(super) fn row(job: &JobRecord, verbose: bool) -> [String; 12] {
     let (run, success) = (&job.last_run, job.last_success.as_ref());
     [
         word(&job.name),

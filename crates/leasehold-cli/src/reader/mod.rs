@@ -58,6 +58,9 @@ pub(crate) struct Look {
     /// The paused jobs that have no record, by name.
     #[cfg_attr(not(feature = "serve"), allow(dead_code))]
     pub(crate) paused_without_record: Vec<(String, JobPause)>,
+    /// The jobs whose records are damaged, by name.
+    #[cfg_attr(not(feature = "serve"), allow(dead_code))]
+    pub(crate) damaged: Vec<String>,
     /// What happened since the last look.
     pub(crate) changes: Vec<Change>,
 }
@@ -156,6 +159,7 @@ impl Reader {
             jobs_denied,
             incomplete,
             paused_without_record,
+            damaged,
             ..
         } = overview?;
         incomplete.map_or(Ok(()), Err)?;
@@ -173,6 +177,7 @@ impl Reader {
             jobs,
             jobs_denied,
             paused_without_record,
+            damaged,
             changes,
         })
     }

@@ -80,6 +80,18 @@ impl Browser {
         self.call("Page.navigate", json!({ "url": url }));
     }
 
+    /// Loads the page again, and waits until the old one is gone.
+    pub(crate) fn reload(&mut self) {
+        self.run("window.isOld = true");
+        self.call("Page.reload", json!({}));
+        self.wait_for("!window.isOld && document.readyState === 'complete'");
+    }
+
+    pub(crate) fn set_time_zone(&mut self, zone: &str) {
+        let zone = json!({ "timezoneId": zone });
+        self.call("Emulation.setTimezoneOverride", zone);
+    }
+
     /// Opens the page at `address`, with a `password` that the browser remembers.
     pub(crate) fn log_in(&mut self, address: &str, password: &str) {
         self.open(&format!("http://me:{password}@{address}/api/locks"));
@@ -137,6 +149,11 @@ impl Browser {
     /// Presses Enter.
     pub(crate) fn enter(&mut self) {
         self.press(json!({ "key": "Enter", "windowsVirtualKeyCode": 13, "text": "\r" }));
+    }
+
+    /// Presses Escape.
+    pub(crate) fn escape(&mut self) {
+        self.press(json!({ "key": "Escape", "windowsVirtualKeyCode": 27 }));
     }
 
     fn press(&mut self, mut key: Value) {

@@ -170,6 +170,31 @@ fn a_force_release_says_that_it_cannot_be_cancelled_and_leaves_another_dialog_al
 }
 
 #[test]
+#[ignore = "deep: needs a browser, and waits 30 s for a holder"]
+fn a_force_release_warns_of_a_holder_that_may_still_be_running() {
+    let store = &Store::new();
+    let _holder = run(store, "j --ttl 10m --grace 2m");
+    store.wait_begun();
+    let page = Page::with_secret(store, "s");
+    let phone = &mut Browser::start(390, 760);
+    phone.log_in(&page.address, "s");
+    phone.wait_for("rows.size === 1");
+    phone.click("#locks button");
+    wait_for_panel(phone, "j");
+    phone.click("#holders button");
+    phone.write("s");
+    phone.click("#end");
+    wait_for_text(
+        phone,
+        "outcome",
+        r"Force-released j\.\nWarning: .*may still be running",
+    );
+    phone.wait_in_view("#outcome button");
+    phone.picture(&pictures().join("release-warning.png"));
+    assert!(!store.is_held("j"));
+}
+
+#[test]
 #[ignore = "deep: needs a browser"]
 fn shared_locks_show_their_modes_and_no_invented_start() {
     let server = RedisServer::start();

@@ -20,6 +20,8 @@ mod crontab;
 mod daemon;
 #[cfg(feature = "serve")]
 mod dashboard;
+#[cfg(feature = "serve")]
+mod dashboard_words;
 mod endings;
 mod failures;
 mod history;

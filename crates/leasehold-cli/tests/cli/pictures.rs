@@ -70,7 +70,7 @@ fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     drop(runs.remove(0));
     browser.wait_for(&holder("web-4"));
     browser.click("#locks tr:nth-child(2) button");
-    browser.wait_for("document.querySelector('#history .expired') !== null");
+    browser.wait_for("document.querySelector('#history .lost') !== null");
     browser.wait_for("/^(.*\\d:\\d\\d:\\d\\d){3}$/.test(by('axis').textContent)");
     browser.picture(&pictures().join("page.png"));
 
@@ -181,7 +181,7 @@ fn a_jobs_panel_opens_at_its_row_and_leads_with_its_runs() {
     let is_open = |name: &str| {
         format!(
             "by('one').closest('tr').previousSibling.cells[0].innerText === '{name}' && \
-             /^×\\s+{name}\\s+Last run[^]*Last success[^]*Next due/.test(by('one').innerText)"
+             /^×\\s+{name}\\s+Last run[^]*Next run/.test(by('one').innerText)"
         )
     };
     // A link reaches a job beyond the first ten.

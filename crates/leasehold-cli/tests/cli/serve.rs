@@ -57,7 +57,7 @@ impl Page {
         self.ask("GET", path, &format!("Host: {}", self.address), "")
     }
 
-    fn ask(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+    pub(crate) fn ask(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
         let mut stream = TcpStream::connect(&self.address).expect("it listens");
         let length = body.len();
         let request = format!(
@@ -352,7 +352,7 @@ fn no_route_shows_or_ends_what_is_outside_the_served_prefix() {
     assert_eq!(end("theirs/lock", "theirs/lock").status, 404);
     end("ours/../theirs/lock", "theirs/lock");
     assert!(store.is_held("theirs/lock"));
-    for path in ["/api/locks", "/api/changes", "/api/jobs", "/metrics"] {
+    for path in "/api/locks /api/changes /api/jobs /api/job-table /metrics".split(' ') {
         let text = page.ask("GET", path, headers, "").text;
         assert!(text.contains("ours/") && !text.contains("theirs"), "{text}");
     }

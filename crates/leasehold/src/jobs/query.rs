@@ -48,6 +48,9 @@ pub struct Overview {
     /// As in [`JobListing`].
     #[doc(hidden)]
     pub paused_without_record: Vec<(String, JobPause)>,
+    /// As in [`JobListing`].
+    #[doc(hidden)]
+    pub damaged: Vec<String>,
 }
 
 /// What one scan of the store shows about jobs. Each list is sorted by name.
@@ -172,6 +175,7 @@ impl Client {
             jobs_denied,
             incomplete,
             paused_without_record: listing.paused_without_record,
+            damaged: listing.damaged,
         })
     }
 

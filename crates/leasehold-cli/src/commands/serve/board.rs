@@ -11,9 +11,11 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
 use super::{
+    gone::Gone,
     history::{History, Poll},
     jobs,
     metrics::Metrics,
+    tables,
 };
 use crate::{
     commands::show,
@@ -48,6 +50,8 @@ struct Known {
     locks: Vec<Status>,
     jobs: Vec<JobRecord>,
     paused_without_record: Vec<(String, JobPause)>,
+    damaged: Vec<String>,
+    gone: Gone,
     jobs_denied: bool,
     /// Why the store does not answer.
     trouble: Option<String>,
@@ -70,6 +74,8 @@ impl Board {
                 locks: Vec::new(),
                 jobs: Vec::new(),
                 paused_without_record: Vec::new(),
+                damaged: Vec::new(),
+                gone: Gone::default(),
                 jobs_denied: false,
                 trouble: Some("waiting for the first poll".into()),
                 slow: None,
@@ -97,6 +103,7 @@ impl Board {
         (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
         known.jobs_denied = look.jobs_denied.is_some();
         known.paused_without_record = look.paused_without_record;
+        known.damaged = look.damaged;
         look.locks.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let old_locks = std::mem::replace(&mut known.locks, look.locks);
         let old_jobs = std::mem::replace(&mut known.jobs, look.jobs);
@@ -104,7 +111,8 @@ impl Board {
         let has_changed = |lock: &&Status| {
             let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
             let has_new_state = |it: &Holder| State::of(it, old) != State::of(it, new);
-            let is_news = lock.holders.iter().any(has_new_state);
+            let is_news = lock.holders.iter().any(has_new_state)
+                || old.map(records::summary) != new.map(records::summary);
             let before = find(&old_locks, &lock.name).filter(|_| !is_news);
             before.is_none_or(|before| !is_same((before, was_at), (lock, look.at), jitter))
         };
@@ -112,6 +120,8 @@ impl Board {
         let changed =
             (known.locks.iter().filter(has_changed)).chain(old_locks.iter().filter(is_gone));
         let names = Vec::from_iter(changed.map(|lock| lock.name.clone()));
+        let Known { gone, jobs, .. } = &mut *known;
+        gone.note(old_jobs, jobs, wall);
         if tells_all {
             self.revise_all(&mut known);
         } else if !names.is_empty() {
@@ -183,7 +193,27 @@ impl Board {
     /// The job records, as `leasehold jobs --json` has them.
     pub(super) fn jobs(&self) -> Value {
         let known = self.known();
-        known.dated(jobs::object(&known.jobs, &known.paused_without_record))
+        known.dated(jobs::object(
+            &known.jobs,
+            &known.paused_without_record,
+            &known.damaged,
+        ))
+    }
+
+    /// The page's table of jobs. It leaves out the records that were gone by the time `dismissed`.
+    pub(super) fn job_table(&self, dismissed: &str) -> Value {
+        let known = self.known();
+        // These times sort as strings do.
+        let is_news = |at: Wall| !known.jobs_denied && at.to_string().as_str() > dismissed;
+        let gone = known.gone.iter().filter(|it| is_news(it.1));
+        let mut table = tables::jobs(
+            &known.jobs,
+            &known.paused_without_record,
+            &known.damaged,
+            gone,
+        );
+        table["denied"] = known.jobs_denied.into();
+        table
     }
 
     /// This server has force-released `owner`, which a poll cannot tell from a release.

@@ -9,9 +9,10 @@ use std::{
 use leasehold::{FencingToken, Holder, JobOutcome, JobRun};
 use serde_json::{Value, json};
 
+use super::tables::has_failed;
 use crate::{
     reader::{Change, What},
-    records::State,
+    records::{self, State},
     time::Wall,
 };
 
@@ -61,6 +62,8 @@ struct Span {
     stopped_earlier: bool,
     /// That of a job's recorded run.
     outcome: Option<JobOutcome>,
+    /// The same in the CLI's words, if the run has failed.
+    failure: Option<String>,
     token: Option<FencingToken>,
     forced: bool,
 }
@@ -115,6 +118,7 @@ impl History {
             stop: None,
             stopped_earlier: false,
             outcome: None,
+            failure: None,
             token: None,
             forced: false,
         });
@@ -159,6 +163,7 @@ impl History {
             && let Some(span) = spans.rfind(|it| it.token == Some(run.fencing_token))
         {
             span.outcome = Some(run.outcome);
+            span.failure = has_failed(run).then(|| records::outcome(run));
         }
     }
 
@@ -197,6 +202,7 @@ impl History {
                 "stopped_earlier": span.stopped_earlier,
                 "stopped": span.stop.map(|(_, state)| state.word()),
                 "outcome": span.outcome.map(JobOutcome::as_str),
+                "failure": span.failure,
                 "forced": span.forced,
             })
         };

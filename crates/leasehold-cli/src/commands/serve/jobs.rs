@@ -1,6 +1,9 @@
-//! Job records for the page and for Prometheus.
+//! Job records for programs and for Prometheus.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeSet,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use leasehold::{JobOutcome, JobPause, JobRecord};
 use serde_json::{Value, json};
@@ -9,7 +12,7 @@ use super::metrics::gauge;
 use crate::records;
 
 /// Programs may record any number of jobs, and each is a dozen series.
-const MAX_JOBS: usize = 500;
+pub(super) const MAX_JOBS: usize = 500;
 
 const OUTCOMES: [JobOutcome; 6] = [
     JobOutcome::Running,
@@ -98,16 +101,22 @@ const GAUGES: [Gauge; 15] = [
     ),
 ];
 
-pub(super) fn object(jobs: &[JobRecord], paused_without_record: &[(String, JobPause)]) -> Value {
+pub(super) fn object(
+    jobs: &[JobRecord],
+    paused_without_record: &[(String, JobPause)],
+    damaged: &[String],
+) -> Value {
     let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
-    let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).count()
-        + unconfirmed(paused_without_record).count();
+    let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).map(|it| &it.name);
+    let unhealthy = unhealthy.chain(unconfirmed(paused_without_record));
+    let unhealthy = BTreeSet::from_iter(unhealthy.chain(damaged)).len();
     json!({
         "version": 1,
         "omitted": jobs.len() - shown.len(),
         "unhealthy": unhealthy,
         "jobs": shown,
         "paused_without_record": records::pauses(&[], paused_without_record),
+        "damaged": damaged,
     })
 }
 

@@ -5,12 +5,11 @@ use std::{io, net::SocketAddr, sync::Arc};
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use self::{access::Access, board::Board, site::Site};
+use self::{board::Board, secret::SecretFile, site::Site};
 use crate::{
     cli::{Global, Serve},
     exit::{Exit, Problem},
     output::{Level, Reporter, escape},
-    password,
     reader::Reader,
     signals,
     store::Store,
@@ -19,11 +18,14 @@ use crate::{
 mod access;
 mod board;
 mod connections;
+mod gone;
 mod history;
 mod jobs;
 mod metrics;
+mod secret;
 mod site;
 mod stream;
+mod tables;
 
 /// Serves the page until a signal ends it.
 ///
@@ -35,16 +37,10 @@ pub(crate) async fn run(
     global: &Global,
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
-    let secret = args
-        .secret_file
-        .as_deref()
-        .map(password::read)
+    let secret = args.secret_file.as_deref();
+    let secret = secret
+        .map(|path| SecretFile::open(path, reporter))
         .transpose()?;
-    if secret.as_deref().is_some_and(password::is_padded) {
-        let message = "the secret in --secret-file starts or ends with white space";
-        let hint = "remove it, or logins must include it, which a bearer token cannot";
-        reporter.say_hinted(Level::Warning, message, Some(hint));
-    }
     if secret.is_none() && !args.listen.ip().is_loopback() {
         let message = format!("{} can be reached from other machines", args.listen);
         return Err(Problem::usage(message)
@@ -55,7 +51,7 @@ pub(crate) async fn run(
 
 async fn serve(
     args: &Serve,
-    secret: Option<String>,
+    secret: Option<Arc<SecretFile>>,
     global: &Global,
     reporter: &Reporter,
 ) -> Result<Exit, Problem> {
@@ -76,7 +72,7 @@ async fn serve(
         client,
         board: Arc::clone(&board),
         prefix: args.prefix_of_names.clone(),
-        access: Access::new(secret),
+        secret,
         reporter: reporter.clone(),
     });
     let pages = site::router(site);

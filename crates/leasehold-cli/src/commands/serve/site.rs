@@ -14,10 +14,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
-use leasehold::{Client, ErrorKind};
+use leasehold::{Client, ErrorKind, JobHistoryEntry};
 use serde_json::{Value, json};
 
-use super::{access::Access, board::Board, stream};
+use super::{access::Access, board::Board, secret::SecretFile, stream, tables};
 use crate::{
     commands::{eviction, history},
     output::{Level, Reporter, lock},
@@ -51,7 +51,7 @@ pub(super) struct Site {
     pub(super) board: Arc<Board>,
     /// Only names with this prefix are on the board.
     pub(super) prefix: String,
-    pub(super) access: Access,
+    pub(super) secret: Option<Arc<SecretFile>>,
     pub(super) reporter: Reporter,
 }
 
@@ -60,9 +60,22 @@ type Shared = State<Arc<Site>>;
 /// Every path of `site`.
 pub(super) fn router(site: Arc<Site>) -> Router {
     let file = |kind, content: &'static str| get(move || ready(text(kind, content)));
-    let view = |of: fn(&Arc<Board>) -> Response| get(move |site: Shared| ready(of(&site.board)));
+    let view = |of: fn(&Board) -> Response| get(move |site: Shared| ready(of(&site.board)));
     let lock = async |site: Shared, RawQuery(query)| site.lock(&query.unwrap_or_default());
-    let runs = async |site: Shared, RawQuery(query)| site.runs(&query.unwrap_or_default()).await;
+    let runs = |show: fn(&[JobHistoryEntry]) -> Value| {
+        get(async move |site: Shared, RawQuery(query)| {
+            site.runs(&query.unwrap_or_default(), show).await
+        })
+    };
+    let history = |it: &[JobHistoryEntry]| json!({ "version": 1, "history": history::array(it) });
+    let job_table = async |site: Shared, RawQuery(query)| {
+        let dismissed = value_in(&query.unwrap_or_default(), "dismissed");
+        object(
+            StatusCode::OK,
+            &site.board.job_table(&dismissed.unwrap_or_default()),
+        )
+    };
+    let events = async |State(site), headers| stream::respond(site, headers);
     let changes = async |site: Shared, RawQuery(query)| {
         let since = query.and_then(|query| query.strip_prefix("since=")?.parse().ok());
         text(JSON, site.board.changes(since).1)
@@ -80,12 +93,14 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/jobs.js", file("text/javascript", JOBS_SCRIPT))
         .route("/runs.js", file("text/javascript", RUNS_SCRIPT))
         .route("/metrics", view(|it| text(METRICS, it.metrics())))
-        .route("/api/events", view(|it| stream::respond(Arc::clone(it))))
+        .route("/api/events", get(events))
         .route("/api/jobs", view(|it| object(StatusCode::OK, &it.jobs())))
         .route("/api/locks", view(|it| text(JSON, it.locks() + "\n")))
         .route("/api/changes", get(changes))
         .route("/api/lock", get(lock))
-        .route("/api/runs", get(runs))
+        .route("/api/runs", runs(history))
+        .route("/api/job-table", get(job_table))
+        .route("/api/run-table", runs(tables::runs))
         .route("/api/end", post(end))
         .fallback((StatusCode::NOT_FOUND, "not found\n"))
         // A layer applies only to the routes above it.
@@ -96,16 +111,43 @@ pub(super) fn router(site: Arc<Site>) -> Router {
 }
 
 async fn admit(site: Shared, request: Request, next: Next) -> Response {
-    match site.access.may_see(request.headers()) {
+    let access = site.access().await;
+    match access.may_see(request.headers()) {
         true => next.run(request).await,
-        false => site.refuse(request.headers()),
+        false => refuse(&access, request.headers()),
     }
+}
+
+/// Asks for a password only if there is one.
+fn refuse(access: &Access, headers: &HeaderMap) -> Response {
+    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let host = host.unwrap_or_default();
+    if access.has_secret() {
+        let advice = "send the secret of --secret-file: as the password, as a bearer token, or \
+                      in the X-Leasehold-Secret header\n";
+        let reason = match access.mistake(headers, true) {
+            Some(mistake) => format!("{mistake}\n{advice}"),
+            None => advice.into(),
+        };
+        // The browser would open its login prompt at each poll, and hide the refusal from the page.
+        if headers.contains_key(FROM_SCRIPT) {
+            return (StatusCode::UNAUTHORIZED, reason).into_response();
+        }
+        let challenge = "Basic realm=\"leasehold\", charset=\"UTF-8\"";
+        let ask = [(header::WWW_AUTHENTICATE, challenge)];
+        return (StatusCode::UNAUTHORIZED, ask, reason).into_response();
+    }
+    let reason = format!(
+        "host {host:?} is not allowed: have the proxy send \"Host: localhost\", or start \
+         leasehold serve with --secret-file PATH\n"
+    );
+    (StatusCode::FORBIDDEN, reason).into_response()
 }
 
 async fn health(site: Shared, headers: HeaderMap) -> Response {
     let reason = match site.board.trouble() {
         None => return "ok\n".into_response(),
-        Some(reason) if site.access.may_see(&headers) => reason,
+        Some(reason) if site.access().await.may_see(&headers) => reason,
         // Who may not see the locks is not told where they are either.
         Some(_) => "the store is unavailable".into(),
     };
@@ -126,9 +168,17 @@ async fn with_policies(mut response: Response) -> Response {
 }
 
 impl Site {
+    /// What a request has to show now.
+    pub(super) async fn access(&self) -> Access {
+        Access::new(match self.secret.clone() {
+            Some(file) => Some(file.current().await),
+            None => None,
+        })
+    }
+
     /// The lock that `query` names.
     fn lock(&self, query: &str) -> Response {
-        let Some(name) = name_in(query) else {
+        let Some(name) = value_in(query, "name") else {
             return wrong("the name is missing: /api/lock?name=NAME");
         };
         let found = || object(StatusCode::OK, &self.board.lock(&name));
@@ -136,18 +186,15 @@ impl Site {
     }
 
     /// The history of the job that `query` names. The board has only each job's verdict.
-    async fn runs(&self, query: &str) -> Response {
-        let Some(name) = name_in(query) else {
+    async fn runs(&self, query: &str, show: fn(&[JobHistoryEntry]) -> Value) -> Response {
+        let Some(name) = value_in(query, "name") else {
             return wrong("the name is missing: /api/runs?name=NAME");
         };
         if let Some(refusal) = self.refuse_name(&name) {
             return refusal;
         }
         match self.client.job_history(&name).await {
-            Ok(entries) => {
-                let answer = json!({ "version": 1, "history": history::array(&entries) });
-                object(StatusCode::OK, &answer)
-            }
+            Ok(entries) => object(StatusCode::OK, &show(&entries)),
             Err(error) if error.kind() == ErrorKind::Invalid => wrong(&error.to_string()),
             Err(error) => object(
                 StatusCode::BAD_GATEWAY,
@@ -164,41 +211,13 @@ impl Site {
         })
     }
 
-    /// Asks for a password only if there is one.
-    fn refuse(&self, headers: &HeaderMap) -> Response {
-        let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
-        let host = host.unwrap_or_default();
-        if self.access.has_secret() {
-            let advice = "send the secret of --secret-file: as the password, as a bearer token, or \
-                          in the X-Leasehold-Secret header\n";
-            let reason = match self.access.mistake(headers, true) {
-                Some(mistake) => format!("{mistake}\n{advice}"),
-                None => advice.into(),
-            };
-            // The browser would open its login prompt at each poll, and hide the refusal from the page.
-            if headers.contains_key(FROM_SCRIPT) {
-                return (StatusCode::UNAUTHORIZED, reason).into_response();
-            }
-            let challenge = "Basic realm=\"leasehold\", charset=\"UTF-8\"";
-            let ask = [(header::WWW_AUTHENTICATE, challenge)];
-            return (StatusCode::UNAUTHORIZED, ask, reason).into_response();
-        }
-        let reason = format!(
-            "host {host:?} is not allowed: have the proxy send \"Host: localhost\", or start \
-             leasehold serve with --secret-file PATH\n"
-        );
-        (StatusCode::FORBIDDEN, reason).into_response()
-    }
-
     /// Ends the lease that the request names.
     async fn end(&self, request: Request) -> Response {
-        if !self.access.may_end(request.headers()) {
+        let access = self.access().await;
+        if !access.may_end(request.headers()) {
             let missing = "the secret of --secret-file is required, as a bearer token or in the \
                            X-Leasehold-Secret header";
-            let reason = self
-                .access
-                .mistake(request.headers(), false)
-                .unwrap_or(missing);
+            let reason = access.mistake(request.headers(), false).unwrap_or(missing);
             return object(StatusCode::FORBIDDEN, &json!({ "error": reason }));
         }
         let body = to_bytes(request.into_body(), LARGEST_REQUEST).await;
@@ -214,7 +233,7 @@ impl Site {
             self.reporter.say(level, &text);
             said.lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .push(text);
+                .push((level, text));
         };
         let ended = async {
             let holders = self.client.inspect(name).await?.holders;
@@ -234,7 +253,13 @@ impl Site {
         match ended.await {
             Ok(ended) => {
                 let said = said.into_inner().unwrap_or_else(PoisonError::into_inner);
-                object(StatusCode::OK, &json!({ "ended": ended, "said": said }))
+                let at_least =
+                    |least| Vec::from_iter(said.iter().filter(|it| it.0 >= least).map(|it| &it.1));
+                let (said, warnings) = (at_least(Level::Debug), at_least(Level::Warning));
+                object(
+                    StatusCode::OK,
+                    &json!({ "ended": ended, "said": said, "warnings": warnings }),
+                )
             }
             Err(error) => {
                 let reason = json!({ "error": error.to_string() });
@@ -244,10 +269,10 @@ impl Site {
     }
 }
 
-fn name_in(query: &str) -> Option<String> {
+fn value_in(query: &str, wanted: &str) -> Option<String> {
     let mut pairs = form_urlencoded::parse(query.as_bytes());
-    let (_, name) = pairs.find(|(key, value)| key == "name" && !value.is_empty())?;
-    Some(name.into())
+    let (_, value) = pairs.find(|(key, value)| key == wanted && !value.is_empty())?;
+    Some(value.into())
 }
 
 fn wrong(reason: &str) -> Response {

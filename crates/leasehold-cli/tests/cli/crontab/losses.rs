@@ -113,10 +113,16 @@ fn the_dashboard_marks_an_unconfirmed_job_and_says_what_to_do() {
     browser.open(&format!("http://{}/#export", page.address));
     browser.wait_for(&format!("by('job-facts').innerText.includes({RUN_HINT:?})"));
     assert_eq!(
-        browser.run("by('jobs').querySelectorAll('.unhealthy').length"),
-        2
+        browser.run("by('jobs').querySelectorAll('.job.unhealthy').length"),
+        3
     );
-    browser.wait_for("by('unrecorded-jobs').innerText.includes('(unconfirmed)')");
+    assert_eq!(browser.run(r"/\dZ/.test(document.body.innerText)"), false);
+    for name in ["paused", "new"] {
+        browser.run(&format!("choose('{name}')"));
+        browser.wait_for(&format!(
+            "by('job-facts').innerText.includes({PAUSE_HINT:?})"
+        ));
+    }
     browser.wait_for("by('job-sums').innerText.includes('3 of 4 unhealthy')");
 }
 

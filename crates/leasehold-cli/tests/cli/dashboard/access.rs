@@ -1,9 +1,19 @@
 //! How a browser gets to the dashboard: logins, and several tabs.
 
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+};
+
+use serde_json::json;
 
 use super::{acquire, open, wait_for_panel, wait_for_text};
-use crate::{browser::Browser, kit::Store, serve::Page};
+use crate::{
+    browser::Browser,
+    kit::{LIMIT, Running, Store},
+    serve::Page,
+};
 
 #[test]
 #[ignore = "deep: needs a browser"]
@@ -71,6 +81,8 @@ fn a_changed_secret_asks_for_a_new_login() {
     wait_for_text(browser, "trouble", "log in again");
     browser.log_in(&new.address, "new");
     browser.wait_for("rows.size === 1 && by('trouble').hidden");
+    fs::write(store.path().join("secret"), "newer").unwrap();
+    wait_for_text(browser, "trouble", "log in again");
 }
 
 #[test]
@@ -96,4 +108,49 @@ fn the_dialog_says_plainly_what_is_wrong_with_a_secret() {
         );
     }
     assert!(store.is_held("j"));
+}
+
+#[test]
+fn only_the_secret_that_is_in_the_file_now_reads_and_force_releases() {
+    let store = &Store::new();
+    acquire(store, "j");
+    let page = Page::with_secret(store, "old");
+    let owner = &store.status("j")["holders"][0]["owner"];
+    let body = json!({ "name": "j", "owner": owner }).to_string();
+    let headers = |secret: &str| format!("Host: localhost\r\nAuthorization: Bearer {secret}");
+    let read = |secret| page.ask("GET", "/api/locks", &headers(secret), "").status;
+    let end = |secret| page.ask("POST", "/api/end", &headers(secret), &body).status;
+    let mut events = TcpStream::connect(&page.address).unwrap();
+    events.set_read_timeout(Some(LIMIT)).unwrap();
+    let request = format!("GET /api/events HTTP/1.0\r\n{}\r\n\r\n", headers("old"));
+    events.write_all(request.as_bytes()).unwrap();
+    let mut events = BufReader::new(events).lines().map(Result::unwrap);
+    assert!(events.any(|it| it.contains("\"all\":true")));
+
+    let file = store.path().join("secret");
+    fs::write(&file, "new\n").unwrap();
+    assert_eq!([read("old"), end("old"), read("new")], [401, 401, 200]);
+    acquire(store, "later");
+    assert!(!events.any(|it| it.contains("later")));
+
+    fs::write(&file, "").unwrap();
+    assert_eq!([read(""), read("old"), read("new")], [401, 401, 200]);
+    fs::remove_file(&file).unwrap();
+    assert_eq!([read(""), end("new")], [401, 200]);
+    assert!(!store.is_held("j"));
+    let log = page.server.stderr();
+    assert_eq!(log.matches("last secret stays valid").count(), 1, "{log}");
+}
+
+#[test]
+fn a_secret_from_a_pipe_is_read_only_once() {
+    let store = &Store::new();
+    let (input, mut secret) = std::io::pipe().unwrap();
+    secret.write_all(b"s\n").unwrap();
+    drop(secret);
+    let mut serve = store.command("serve --listen 127.0.0.1:0 --secret-file /dev/stdin".split(' '));
+    let page = Page::of(Running::start(serve.stdin(input)));
+    let headers = "Host: localhost\r\nAuthorization: Bearer s";
+    assert_eq!(page.ask("GET", "/api/locks", headers, "").status, 200);
+    assert!(!page.server.stderr().contains("warning"));
 }

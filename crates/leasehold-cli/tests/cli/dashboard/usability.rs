@@ -132,7 +132,7 @@ fn a_phone_shows_a_locks_age_and_has_targets_for_a_finger() {
 
 #[test]
 #[ignore = "deep: needs a browser"]
-fn the_filter_ignores_padding_and_encoding_and_finds_a_jobs_label() {
+fn the_filter_ignores_padding_encoding_and_accents_and_finds_a_jobs_label() {
     let store = &Store::new();
     for name in ["caf\u{e9}", "the\u{301}", "other"] {
         acquire(store, name);
@@ -145,6 +145,8 @@ fn the_filter_ignores_padding_and_encoding_and_finds_a_jobs_label() {
     for (filter, name) in [
         (" other ", "other"),
         ("CAFE\u{301}", "caf\u{e9}"),
+        ("cafe", "caf\u{e9}"),
+        ("Resume", "r\u{e9}sum\u{e9}"),
         ("th\u{e9}", "the\u{301}"),
         ("billing", "invoices"),
         ("re\u{301}sum ", "r\u{e9}sum\u{e9}"),
@@ -167,11 +169,11 @@ fn a_paused_job_without_a_record_opens_and_shows_its_pause() {
     let page = Page::start(store, &[]);
     let browser = &mut open(&page, 1280, "#new");
     wait_for_panel(browser, "new");
-    wait_for_text(browser, "one", r"none on record[^]*paused until .* by \S");
+    wait_for_text(browser, "jobs", r"no record[^]*Paused\s+until .* by \S");
     browser.picture(&pictures().join("job-paused.png"));
     browser.click("#close");
     browser.wait_for("by('one').hidden");
-    browser.click("#unrecorded-jobs button");
+    browser.click("#jobs button");
     wait_for_panel(browser, "new");
     assert_eq!(
         page.json("/api/lock?name=new")["pause"],
@@ -214,9 +216,85 @@ fn stale_data_stays_readable() {
     let page = Page::start(store, &[]);
     let browser = &mut open(&page, 1280, "#j");
     wait_for_panel(browser, "j");
-    wait_for_text(browser, "jobs", "paused until");
+    wait_for_text(browser, "jobs", "paused: until");
     server.kill();
     wait_for_text(browser, "trouble", "unavailable");
     browser.picture(&pictures().join("stale.png"));
     assert_eq!(browser.run(FAINT_TEXTS), "");
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn an_open_job_and_the_focus_stay_in_view_when_the_order_changes() {
+    let store = &Store::new();
+    let run = |index: u8, command: &str| {
+        store.ask(format!("run job-{index} --once-per 1d --now -- {command}").split(' '));
+    };
+    (10..50).for_each(|index| run(index, "true"));
+    let page = Page::start(store, &[]);
+    for width in [1280, 390] {
+        let browser = &mut open(&page, width, "");
+        browser.wait_for("jobRows.size === 10");
+        browser.click("#all-jobs");
+        browser.click("#jobs tr:last-child button");
+        wait_for_panel(browser, "job-49");
+        let mut moves = |command, row: &str| {
+            run(49, command);
+            browser.wait_for(&format!("[...jobRows.keys()].at({row}) === 'job-49'"));
+            assert_focus_in_view(browser, "job-49");
+        };
+        moves("false", "0");
+        moves("true", "-1");
+        browser.escape();
+        run(49, "false");
+        browser.wait_for("by('one').hidden && [...jobRows.keys()][0] === 'job-49'");
+        assert_focus_in_view(browser, "job-49");
+        run(49, "true");
+        browser.wait_for("[...jobRows.keys()].at(-1) === 'job-49'");
+    }
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn escape_brings_the_focus_into_view_on_the_row_that_was_open() {
+    let store = &Store::new();
+    for index in 10..22 {
+        run_job(store, &format!("job-{index}"), "job");
+    }
+    for index in 10..50 {
+        acquire(store, &format!("lock-{index}"));
+    }
+    let page = Page::start(store, &[]);
+    for width in [1280, 390] {
+        for name in ["job-21", "lock-49"] {
+            let browser = &mut open(&page, width, &format!("#{name}"));
+            browser.wait_for("rows.size === 40 && document.activeElement === by('one-name')");
+            browser.escape();
+            browser.wait_for("by('one').hidden");
+            assert_focus_in_view(browser, name);
+        }
+    }
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn a_reload_keeps_the_filter_the_order_and_the_open_lock() {
+    let store = &Store::new();
+    for (name, ttl) in [("a&b #1", "2h"), ("a&b #2", "1h"), ("other", "1h")] {
+        store.ask(["acquire", name, "--ttl", ttl]);
+    }
+    let page = Page::start(store, &[]);
+    let browser = &mut open(&page, 1280, "?sort=constructor");
+    browser.wait_for("rows.size === 3 && by('order').value === 'name'");
+    browser.click("#find");
+    browser.write("a&b #");
+    browser.run("by('order').value = 'left'; by('order').dispatchEvent(new Event('change'))");
+    browser.click("#locks button");
+    wait_for_panel(browser, "a&b #2");
+    browser.reload();
+    wait_for_panel(browser, "a&b #2");
+    browser.escape();
+    browser.reload();
+    browser.wait_for("[...rows.keys()].join() === 'a&b #2,a&b #1' && by('one').hidden");
+    assert_eq!(browser.run("by('find').value"), "a&b #");
 }

@@ -249,7 +249,7 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
     let mut browser = crate::browser::Browser::start(1280, 800);
     browser.open(&format!("http://{}/", page.address));
     browser.wait_for(
-        "by('jobs').querySelector('.unhealthy')?.textContent.includes('\\n1 missed, last')",
+        "by('jobs').querySelector('.unhealthy') && by('jobs').innerText.match(/missed/g).length === 1",
     );
     browser.wait_for(
         "by('sums').textContent.includes('Locks: 0 held, 1 more by running jobs') \

@@ -16,10 +16,12 @@ fn a_jobs_panel_shows_its_last_failure_after_a_recovery() {
     let page = Page::start(store, &[]);
     let mut browser = Browser::start(1280, 720);
     browser.open(&format!("http://{}/#job", page.address));
-    browser.wait_for(r"by('job-facts').innerText.includes('Last failure\nnone on record')");
+    browser.wait_for(
+        r"/^Last run\nsucceeded.*\nNext run\n.*\nDue at\n.*$/.test(by('job-facts').innerText)",
+    );
     run(3);
     run(0);
-    let facts = r"/^Last run\nsucceeded[^]*Last failure\nfailed \(status 3\)\n.* ago .*\non \S/";
+    let facts = r"/^Last run\nsucceeded[^]*Last failure\nfailed \(status 3\) .* on \S.* ago/";
     browser.wait_for(&format!("{facts}.test(by('job-facts').innerText)"));
     browser.picture(&pictures().join("job-recovered.png"));
 }
@@ -36,7 +38,7 @@ fn a_jobs_panel_describes_its_last_failure_as_status_does() {
         let status = ask(store, "status job").stdout;
         let line = format!("last failure: {failure}");
         assert!(status.contains(&line), "{status}");
-        let fact = format!("Last failure\n{failure}\n");
+        let fact = format!("Last failure\n{failure} after");
         browser.wait_for(&format!("by('job-facts').innerText.includes({fact:?})"));
     };
     let run = super::start(store, "--now", &store.script());
@@ -94,14 +96,12 @@ fn a_thousand_jobs_are_folded_and_the_failed_ones_stay_red() {
     let page = Page::start(store, &[]);
     let mut browser = Browser::start(1280, 1100);
     browser.open(&format!("http://{}/", page.address));
-    let has_rows = |recorded: usize, unrecorded: usize| {
-        format!("jobRows.size === {recorded} && by('unrecorded-jobs').rows.length === {unrecorded}")
-    };
-    browser.wait_for(&has_rows(10, 10));
+    let has_rows = |count: usize| format!("jobRows.size === {count}");
+    browser.wait_for(&has_rows(10));
     browser.picture(&pictures().join("jobs-many.png"));
 
     let dimmed = "trouble('A poll is slow.');
-        ['#sums', '#jobs .unhealthy td', '#jobs .succeeded td'].map(selector => {
+        ['#sums', '#jobs .unhealthy td', '#jobs .job:not(.unhealthy) td'].map(selector => {
             let it = document.querySelector(selector);
             while (it && getComputedStyle(it).filter === 'none') it = it.parentElement;
             return it !== null;
@@ -110,11 +110,11 @@ fn a_thousand_jobs_are_folded_and_the_failed_ones_stay_red() {
     browser.picture(&pictures().join("jobs-stale.png"));
 
     browser.click("#all-jobs");
-    browser.wait_for(&has_rows(500, 100));
+    browser.wait_for(&has_rows(500));
     browser.click("#find");
     browser.write("job-999");
-    browser.wait_for(&has_rows(0, 0));
-    let note = "by('job-sums').checkVisibility() && by('job-sums').innerText.includes('500 more')";
+    browser.wait_for(&has_rows(0));
+    let note = "by('job-sums').checkVisibility() && by('job-sums').innerText.includes('600 more')";
     assert_eq!(browser.run(note), true);
     browser.picture(&pictures().join("jobs-omitted.png"));
 }

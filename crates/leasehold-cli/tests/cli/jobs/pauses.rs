@@ -315,7 +315,7 @@ fn the_dashboard_and_the_metrics_show_a_pause_and_a_failed_run() {
     expect(store, "jobs --pause job --for 1h", 0, "paused until");
     assert!(!second.runs(store, "", 0));
     shows("jobs", " by ops@");
-    shows("jobs", "skipped ");
+    shows("jobs", "skipped: ");
     let file = "CRON_TZ=UTC\n# leasehold: new\n@daily true\n";
     std::fs::write(store.path().join("app.cron"), file).unwrap();
     let line = format!(
@@ -323,7 +323,7 @@ fn the_dashboard_and_the_metrics_show_a_pause_and_a_failed_run() {
         store.path().display()
     );
     expect(store, &line, 0, "new: paused until");
-    shows("unrecorded-jobs", "newno record, paused until");
+    shows("jobs", "newno recordpaused: until");
     shows("job-sums", "2 paused");
     let metrics = page.get("/metrics").text;
     for series in [

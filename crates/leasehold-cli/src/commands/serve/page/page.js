@@ -85,16 +85,13 @@ const since = lock => Math.max(0, (frozenAt ?? performance.now()) - lock.at);
 const left = lock => Math.min(...lock.holders.map(it => it.remaining_ms ?? Infinity)) - since(lock);
 const isActive = holder => ['held', 'running'].includes(holder.state);
 const held = lock => Math.max(-1, ...lock.holders.filter(isActive).map(it => it.held_for_ms ?? -1)) + since(lock);
-const STATES = {held: '', kept: 'minimum hold after '};
-const describe = (holder, {job}) => {
-  const state = holder.state === 'finished' && job ? job.summary : holder.state;
-  return (STATES[state] ?? `${state}: `) + holder.who;
-};
+const UNRECORDED = {held: '', kept: 'minimum hold after '}; // the holders that no job's record describes
+const describe = (holder, {job}) => (UNRECORDED[holder.state] ?? `${localTimes(job.summary)}: `) + holder.who;
 const isShared = lock => lock.holders.some(it => it.mode !== 'exclusive');
 const waiting = lock => lock.waiters.length + (lock.more_waiters ?? 0);
 
 // The table of jobs shows a lock that only a recorded run has.
-const isJob = lock => jobNames.has(lock.name) && !waiting(lock) && lock.holders.every(it => !(it.state in STATES));
+const isJob = lock => jobNames.has(lock.name) && !waiting(lock) && lock.holders.every(it => !(it.state in UNRECORDED));
 const plainLocks = () => [...locks.values()].filter(it => !isJob(it));
 
 const orders = {
@@ -104,11 +101,12 @@ const orders = {
   waiting: (a, b) => waiting(b) - waiting(a),
 };
 
-/** Returns a test of whether any of some texts matches the filter. */
+/** Returns a test of whether any of some texts matches the filter. "cafe" finds "Café", but "é" finds no "e". */
 function filter() {
   const fold = text => text.toLowerCase().normalize();
+  const unaccented = text => fold(text.normalize('NFD').replace(/[\u0300-\u036f]/g, ''));
   const wanted = fold(by('find').value.trim());
-  return texts => !wanted || texts.some(text => fold(text).includes(wanted));
+  return texts => !wanted || texts.some(text => fold(text).includes(wanted) || unaccented(text).includes(wanted));
 }
 
 /** The hosts and labels of a lock's holders and waiters. @param {Record<string, any> | undefined} lock */
@@ -124,7 +122,7 @@ function draw() {
   const page = all.slice(0, shown);
   rows = new Map(page.map(lock => [lock.name, rows.get(lock.name) ?? newRow(lock)]));
   for (const lock of page) fill(rows.get(lock.name), lock);
-  arrange(by('locks'), [...rows.values()]);
+  keepInView(() => arrange(by('locks'), [...rows.values()]));
   by('none').hidden = all.length > 0 || frozenAt !== null || !hasData;
   set(by('none'), whyEmpty());
   const active = [...locks.values()].filter(it => it.holders.some(isActive)).length;
@@ -211,6 +209,20 @@ function arrange(parent, children) {
 }
 
 /**
+ * Calls `change`, and scrolls so that the open job, or else the keyboard's focus, stays where it is on the screen.
+ * @param {() => void} change
+ */
+function keepInView(change) {
+  const isInView = it => it && it.getBoundingClientRect().bottom > 0 && it.getBoundingClientRect().top < innerHeight;
+  const anchor = [by('job-panel'), document.querySelector('td :focus-visible')].find(isInView);
+  const top = anchor?.getBoundingClientRect().top;
+  change();
+  if (anchor?.isConnected && anchor.getBoundingClientRect().top !== top) {
+    scrollBy(0, anchor.getBoundingClientRect().top - top);
+  }
+}
+
+/**
  * Calls `reveal`, which adds rows to `table`. If `button` had the focus, the first new row gets it.
  * @param {HTMLElement} button @param {Element} table @param {() => void} reveal
  */
@@ -232,12 +244,19 @@ function set(element, text) {
   if (element.textContent !== visible) element.textContent = visible;
 }
 
-// The time of day, with the date unless it is today.
+// The time of day, with the date unless it is today, and with the year unless it is this one.
 function clock(time) {
-  const date = new Date(time);
-  const isToday = date.toDateString() === new Date().toDateString();
-  return date.toLocaleTimeString([], {hourCycle: 'h23', ...isToday ? {} : {month: 'short', day: 'numeric'}});
+  const [date, now] = [new Date(time), new Date()];
+  const day = date.toDateString() === now.toDateString() ? {} : {month: 'short', day: 'numeric'};
+  const year = date.getFullYear() === now.getFullYear() ? {} : {year: 'numeric'};
+  return date.toLocaleTimeString([], {hourCycle: 'h23', ...day, ...year});
 }
+
+/** The CLI's words, with their times in the reader's time zone instead of UTC. @param {string | null} text */
+const localTimes = text => (text ?? '').replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, it => Date.parse(it) ? clock(it) : it);
+
+/** @param {string} text */
+const capitalized = text => text.charAt(0).toUpperCase() + text.slice(1);
 
 function span(millis) {
   const seconds = Math.max(0, Math.floor(millis / 1000));
@@ -249,10 +268,6 @@ function span(millis) {
 }
 
 set(by('zone'), `Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
-by('find').oninput = by('order').onchange = () => {
-  shown = STEP;
-  draw();
-};
 document.querySelector('[role=search]').onsubmit = submit => submit.preventDefault();
 by('more').onclick = () => showMore(by('more'), by('locks'), () => {
   shown += STEP;

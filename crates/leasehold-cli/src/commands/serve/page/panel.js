@@ -1,4 +1,4 @@
-// The panel of the chosen lock or job, whose name is in the address, and the dialog for a force-release.
+// The address, the panel of the lock or job that it names, and the dialog for a force-release.
 // It uses the helpers of page.js.
 'use strict';
 
@@ -16,6 +16,21 @@ function choose(name, amongLocks = false) {
   followAddress();
 }
 
+/** Applies a new filter or order, and puts it into the address. */
+function changeView() {
+  const address = new URL(location.search + location.hash, location.origin);
+  for (const [key, value, usual] of [['filter', by('find').value, ''], ['sort', by('order').value, 'name']]) {
+    if (value === usual) address.searchParams.delete(key);
+    else address.searchParams.set(key, value);
+  }
+  history.replaceState(history.state, '', location.pathname + address.search + address.hash);
+  const wasOpen = panelRow.isConnected;
+  shown = STEP;
+  draw();
+  drawJobs();
+  if (wasOpen && !panelRow.isConnected) choose(null);
+}
+
 function nameInAddress() {
   const text = location.hash.slice(1);
   try {
@@ -27,7 +42,10 @@ function nameInAddress() {
 
 function followAddress() {
   const name = nameInAddress();
-  const opener = (panelRow.isConnected ? rowOfJob(chosen) : rows.get(chosen))?.querySelector('button');
+  const view = new URLSearchParams(location.search);
+  by('find').value = view.get('filter') ?? '';
+  by('order').value = Object.hasOwn(orders, view.get('sort')) ? view.get('sort') : 'name';
+  const opener = (panelRow.isConnected ? jobRows : rows).get(chosen)?.querySelector('button');
   const hadFocus = by('one').contains(document.activeElement);
   if (name !== chosen) by('one').hidden = true;
   chosen = name;
@@ -36,7 +54,7 @@ function followAddress() {
   drawJobs();
   wantsFocus = name !== null;
   if (name !== null) look();
-  else if (hadFocus) (opener?.isConnected ? opener : by('all-locks')).focus({preventScroll: true});
+  else if (hadFocus) (opener?.isConnected ? opener : by('all-locks')).focus();
 }
 
 // ---- the panel
@@ -158,8 +176,11 @@ const startOf = span => (span.began_earlier ? 'before ' : '') + clock(span.from)
 /** @param {Record<string, any>} span */
 function untilStop(span) {
   const work = span.stopped ? {...span, to: span.stopped_at, end: span.stopped} : span;
-  return work.end && ['failed', 'terminated'].includes(span.outcome) ? {...work, end: span.outcome} : work;
+  return work.end ? work : {...work, failure: null};
 }
+
+/** @param {Record<string, any>} span */
+const kindOf = span => span.failure || span.end === 'expired' ? 'lost' : '';
 
 function timeline(lock) {
   const spans = lock.history.map(untilStop);
@@ -183,7 +204,7 @@ function timeline(lock) {
     let lane = lanes.findIndex(end => end <= from);
     if (lane < 0) lane = lanes.length;
     lanes[lane] = to;
-    bar.className = `${it.what} ${it.end ?? ''}`;
+    bar.className = `${it.what} ${kindOf(it)}`;
     bar.style.left = `${100 * (from - first) / whole}%`;
     bar.style.width = `${100 * (to - from) / whole}%`;
     bar.style.top = `${lane + .3}rem`;
@@ -197,17 +218,19 @@ function timeline(lock) {
 /** @param {Record<string, any>[]} spans */
 function past(spans) {
   drawList(by('history'), spans.toReversed().slice(0, 30).map(it => {
-    const how = ENDS[it.what][it.end ?? 'open'] ?? it.end;
-    const text = !it.forced ? how : it.stopped ? `${how}, force-released` : 'force-released';
+    const how = localTimes(it.failure) || (ENDS[it.what][it.end ?? 'open'] ?? it.end);
+    const isSaid = !it.forced || how.includes('force-released');
+    const text = isSaid ? how : it.stopped ? `${how}, force-released` : 'force-released';
     const from = startOf(it);
     const small = it.to ? `${from} – ${it.stopped_earlier ? 'before ' : ''}${clock(it.to)}` : `since ${from}`;
-    return {key: `${it.what} ${it.owner} ${it.from}`, text: `${it.who}: ${text}`, small, kind: it.end ?? ''};
+    return {key: `${it.what} ${it.owner} ${it.from}`, text: `${it.who}: ${text}`, small, kind: kindOf(it)};
   }));
 }
 
 // ---- a force-release
 
 let victim = null; // whom the dialog is about
+let unread = []; // the warnings that have not been dismissed
 const underWay = new Set(); // the bodies of the requests that have no answer yet
 
 /** @param {Record<string, any>} lock @param {Record<string, any>} holder */
@@ -227,17 +250,20 @@ function drawDialog(answer) {
   set(by('answer'), isBusy ? 'The holder is being asked to stop. This cannot be cancelled.' : answer);
 }
 
-/** Returns why the lock was not force-released, or else null. @param {string} body */
+/**
+ * Returns why the lock was not force-released, or else the server's warnings.
+ * @param {string} body @returns {Promise<{failure?: string, warnings?: string[]}>}
+ */
 async function forceRelease(body) {
   try {
     const headers = {'X-Leasehold-Secret': encodeURIComponent(by('secret').value)};
     const answer = await request('api/end', {method: 'POST', headers, body});
-    if (answer.status === 401) return 'The secret is wrong.';
-    const {ended, error} = await answer.json();
-    if (error) return `${error[0].toUpperCase()}${error.slice(1)}.`;
-    return ended ? null : 'It no longer holds the lock.';
+    if (answer.status === 401) return {failure: 'The secret is wrong.'};
+    const {ended, warnings, error} = await answer.json();
+    if (error) return {failure: `${capitalized(error)}.`};
+    return ended ? {warnings} : {failure: 'It no longer holds the lock.'};
   } catch {
-    return 'No answer came, so the lock may or may not be released.';
+    return {failure: 'No answer came, so the lock may or may not be released.'};
   }
 }
 
@@ -246,26 +272,30 @@ by('sure').querySelector('form').onsubmit = async submit => {
   const {body, name} = victim;
   underWay.add(body);
   drawDialog('');
-  const failure = await forceRelease(body);
+  const {failure, warnings = []} = await forceRelease(body);
   underWay.delete(body);
-  if (!by('sure').open || victim.body !== body) {
-    set(by('outcome').firstElementChild, failure ? `Force-release of ${name}: ${failure}` : `Force-released ${name}.`);
-    by('outcome').hidden = false;
-  } else if (failure) {
-    drawDialog(failure);
-  } else {
+  if (by('sure').open && victim.body === body) {
+    if (failure) return drawDialog(failure);
     by('sure').close();
   }
+  const outcome = failure ? `Force-release of ${name}: ${failure}` : `Force-released ${name}.`;
+  // A warning stays until it is dismissed, even if another force-release ends first.
+  unread = [...unread, ...warnings.map(it => `Warning: ${it}.`)];
+  set(by('outcome').firstElementChild, [outcome, ...unread]);
+  by('outcome').classList.toggle('unhealthy', Boolean(failure) || unread.length > 0);
+  by('outcome').hidden = false;
 };
 
 // ---- events
 
+by('find').oninput = by('order').onchange = changeView;
 by('cancel').onclick = () => by('sure').close();
 // The button that opened the dialog may be gone.
 by('sure').onclose = () => by('one').contains(document.activeElement) || by('one-name').focus({preventScroll: true});
 by('close').onclick = () => choose(null);
 by('outcome').lastElementChild.onclick = () => {
   by('outcome').hidden = true;
+  unread = [];
   by(by('one').hidden ? 'all-locks' : 'one-name').focus({preventScroll: true});
 };
 document.onkeydown = key => {

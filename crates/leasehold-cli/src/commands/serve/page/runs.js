@@ -1,12 +1,12 @@
-// The last runs of the chosen job, from /api/runs. It uses the helpers of page.js and jobs.js.
+// The last runs of the chosen job, which the server words. It uses the helpers of page.js and jobs.js.
 'use strict';
 
 let runsOf = null; // the name of the job whose runs are shown
-let runsReport = null; // the state of /api/jobs when they were last asked for
+let runsReport = null; // the table of jobs when they were last asked for
 
 /** Reads the runs once for each poll of the jobs. @param {Record<string, any> | undefined} job */
 async function followRuns(job) {
-  const name = job?.last_run ? job.name : null;
+  const name = job?.has_record ? job.name : null;
   if (name === runsOf && runsReport === jobReport) return;
   if (name !== runsOf) {
     by('job-runs').hidden = true;
@@ -15,31 +15,30 @@ async function followRuns(job) {
   [runsOf, runsReport] = [name, jobReport];
   set(by('history-title'), name === null ? 'History' : 'History of the lock');
   if (name === null) return;
-  const answer = await get(`api/runs?name=${encodeURIComponent(name)}`).then(it => it.json()).catch(() => null);
+  const answer = await get(`api/run-table?name=${encodeURIComponent(name)}`).then(it => it.json()).catch(() => null);
   // A lost connection is reported by page.js.
   if (name !== runsOf || !answer) return;
   by('job-runs').hidden = false;
-  by('job-runs').classList.toggle('periodic', job.cron === null);
   by('runs-trouble').hidden = !answer.error;
   if (answer.error) return set(by('runs-trouble'), `The runs cannot be read: ${answer.error}`);
-  arrange(by('runs'), answer.history.map((entry, index) => {
-    return fillRun(by('runs').rows[index] ?? document.createElement('tr'), entry);
+  const head = answer.head.map(capitalized);
+  for (const cell of fillRunCells(by('runs-head'), 'th', head)) cell.scope = 'col';
+  arrange(by('runs'), answer.runs.map((run, index) => {
+    const row = by('runs').rows[index] ?? document.createElement('tr');
+    row.className = toneOf(run);
+    row.title = run.title ?? '';
+    fillRunCells(row, 'td', run.cells.map(localTimes)).forEach((cell, column) => cell.dataset.heading = head[column]);
+    return row;
   }));
 }
 
-/** @param {HTMLTableRowElement} row @param {Record<string, any>} entry */
-function fillRun(row, {due_at: due, run, miss}) {
-  const dueText = due ? clock(due) : '';
-  const cells = run
-    ? [outcomeOf(run), dueText, clock(run.started_at), durationOf(run), hostOf(run)]
-    : [miss.count > 1 ? `missed ${miss.count}, the last at ${clock(miss.last)}` : 'missed', dueText, '', '', ''];
-  const headings = by('job-runs').querySelectorAll('th');
-  row.className = run?.outcome ?? 'missed';
-  cells.forEach((text, index) => {
-    const cell = row.cells[index] ?? row.insertCell();
+/** Returns the cells. @param {HTMLTableRowElement} row @param {'th' | 'td'} tag @param {string[]} texts */
+function fillRunCells(row, tag, texts) {
+  const cells = texts.map((text, index) => {
+    const cell = row.cells[index] ?? document.createElement(tag);
     set(cell, text);
-    cell.dataset.heading = headings[index].textContent;
+    return cell;
   });
-  row.cells[4].title = run ? `process ${run.pid}, fencing token ${run.fencing_token}` : '';
-  return row;
+  arrange(row, cells);
+  return cells;
 }
