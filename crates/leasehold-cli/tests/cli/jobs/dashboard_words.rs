@@ -1,6 +1,6 @@
 //! The dashboard says about a job what the CLI says, and what has become of a record.
 
-use std::{collections::BTreeSet, process::Command, time::Duration};
+use std::{process::Command, time::Duration};
 
 use leasehold_testkit::servers::{Data, RedisServer, require};
 use serde_json::json;
@@ -37,54 +37,46 @@ fn printed_cells(table: &str) -> Vec<String> {
     cells.collect()
 }
 
-/// The same for the rows of the page that `rows` gives.
-fn shown_cells(browser: &mut Browser, rows: &str) -> BTreeSet<String> {
-    let cells = browser.run(&format!(
+/// A script that gives the same for the rows of the page that `rows` gives.
+fn shown_cells(rows: &str) -> String {
+    format!(
         "[...{rows}].flatMap((row, index) => [...row.cells]
             .filter(it => it.dataset.heading && !['', '-'].includes(it.textContent))
             .map(it => `${{index}} ${{it.dataset.heading.toUpperCase()}}: ${{it.textContent}}`))"
-    ));
-    serde_json::from_value(cells).unwrap_or_default()
+    )
 }
 
-/// Compares the job's row, its runs and its facts with `jobs --history` and `status`. An age moves
-/// on, so a cell may be as the CLI printed it a moment ago.
+/// Compares the job's row, its runs and its facts with `jobs --history` and `status`. It masks the
+/// numbers that move on between the two: ages, and the duration of a run that has not ended.
 fn assert_same_words(store: &Store, page: &Page, name: &str, state: &str) {
+    let said = ask(store, &format!("jobs --history {name}")).stdout;
+    let said = said.replace("PERIOD", "SCHEDULE");
+    let (job, runs) = said.split_once(&format!("history of {name}:\n")).unwrap();
+    let status = ask(store, &format!("status {name}")).stdout;
+    let facts = status[status.find("  last run").unwrap()..].lines();
+    let mut printed = [printed_cells(job), printed_cells(runs)].concat();
+    printed.retain(|it| !it.starts_with("0 NAME") && !it.starts_with("0 MISSED"));
+    printed.extend(facts.map(|it| it.trim().to_owned()));
+    assert!(printed.iter().any(|it| it.contains(state)), "{printed:?}");
+
     let browser = &mut open(page, name);
-    let mut printed = BTreeSet::new();
-    wait_until(&format!("the page words {name} as the CLI does"), || {
-        let said = ask(store, &format!("jobs --history {name}")).stdout;
-        let said = said.replace("PERIOD", "SCHEDULE") + "\0";
-        let said = said + &ask(store, &format!("status {name}")).stdout;
-        let local = format!(r"{}.replace(/\d{{4}}-\S+Z/g, it => clock(it))", json!(said));
-        let local = browser.run(&local);
-        let Some((tables, status)) = local.as_str().and_then(|it| it.split_once('\0')) else {
-            return false;
-        };
-        let (job, runs) = tables.split_once(&format!("history of {name}:\n")).unwrap();
-        let (job, runs) = (printed_cells(job), printed_cells(runs));
-        let facts = &status[status.find("  last run").unwrap()..];
-        let facts = Vec::from_iter(facts.lines().map(|it| it.trim().to_owned()));
-        let is_column = |it: &&String| !it.starts_with("0 NAME") && !it.starts_with("0 MISSED");
-        let counts = [
-            job.iter().filter(is_column).count(),
-            runs.len(),
-            facts.len(),
-        ];
-        printed.extend([job, runs, facts].concat());
-        let facts = browser.run(
-            "[...by('job-facts').querySelectorAll('dt')].filter(it => it.textContent !== 'Due at')
-                .map(it => `${it.textContent.toLowerCase()}: ${it.nextSibling.textContent}`)",
-        );
-        let shown = [
-            shown_cells(browser, &format!("[jobRows.get('{name}')]")),
-            shown_cells(browser, "by('runs').rows"),
-            serde_json::from_value(facts).unwrap_or_default(),
-        ];
-        shown.each_ref().map(BTreeSet::len) == counts
-            && shown.iter().all(|it| it.is_subset(&printed))
-            && shown[1].iter().any(|it| it.contains(state))
-    });
+    browser.wait_for("by('runs').rows.length > 0");
+    let span = r"[\d.]+ (ms|[smhd])( \d+ [smh])?\b";
+    let moving = match said.contains("waiting for") {
+        true => span.into(),
+        false => format!(r"(?<=\bin ){span}|{span}(?= ago)"),
+    };
+    let masked = format!("map(it => it.replace(/{moving}/g, 'SPAN')).sort()");
+    let local = r"map(it => it.replace(/\d{4}-\S+Z/g, time => clock(time)))";
+    let printed = browser.run(&format!("{}.{local}.{masked}", json!(printed)));
+    let job = shown_cells(&format!("[jobRows.get('{name}')]"));
+    let runs = shown_cells("by('runs').rows");
+    let facts = "[...by('job-facts').querySelectorAll('dt')]
+        .filter(it => it.textContent !== 'Due at')
+        .map(it => `${it.textContent.toLowerCase()}: ${it.nextSibling.textContent}`)";
+    let shown = browser.run(&format!("[...{job}, ...{runs}, ...{facts}].{masked}"));
+    assert!(shown.is_array());
+    assert_eq!(shown, printed);
 }
 
 #[test]
