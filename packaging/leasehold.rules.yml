@@ -24,7 +24,7 @@ groups:
         keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
-          summary: "The store may have lost a run or a resume of {{ $labels.name }}. Read the hosts' logs before you run it by hand."
+          summary: "The store may have lost a run or a resume of {{ $labels.name }}. Read the hosts' logs, and then run it by hand or use leasehold jobs --ack."
       # The next run notices a miss, and ends the overdue state before that can fire.
       - alert: LeaseholdJobMissed
         expr: leasehold_job_missed == 1
@@ -43,16 +43,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.name }} is still running, and blocks its next run."
-      # A store that loses a record would resolve the alerts above.
+      # A store that loses a record would resolve the alerts above. `jobs --forget` leaves an acknowledgement.
       - alert: LeaseholdJobMissing
         expr: >-
-          (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds)
+          (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds
+          unless leasehold_job_unconfirmed == 1 unless leasehold_job_acknowledged == 1)
           and ignoring (name) leasehold_jobs_omitted == 0
         for: 1m
         keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
-          summary: "The record of {{ $labels.name }} has expired or was deleted."
+          summary: "The record of {{ $labels.name }} has expired or is lost."
       # A target that is down counts as a `serve` if it had these metrics within a day, or if this
       # alert is already active for it. `absent` covers the case that Prometheus knows of none.
       - alert: LeaseholdJobsUnmonitored

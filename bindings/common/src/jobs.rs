@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use leasehold::{JobHistoryEntry, JobMiss, JobRecord, JobRun};
+use leasehold::{JobAbsence, JobHistoryEntry, JobMiss, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use crate::{
@@ -32,11 +32,12 @@ impl Client {
         })
     }
 
-    /// Reports whether the job `name` has a record, and is healthy.
+    /// Reports whether the job `name` is healthy, as `leasehold jobs --check` does.
     pub fn is_job_healthy(&self, name: String) -> Call {
         self.call(move |it| async move {
-            let job = it.lazy.get().await?.job(&name).await?;
-            let is_healthy = job.is_some_and(|it| it.is_healthy());
+            let job = it.lazy.get().await?.job_listing_of(&name).await?;
+            let is_healthy = job.records.iter().any(JobRecord::is_healthy)
+                || matches!(job.absent[..], [(_, JobAbsence::Acknowledged(_))]);
             Ok(Output::Text(is_healthy.to_string()))
         })
     }
@@ -61,7 +62,13 @@ fn record(language: Language, job: &JobRecord) -> Value {
 }
 
 fn entry(language: Language, entry: &JobHistoryEntry) -> Value {
+    let ack = entry.acknowledged.as_ref();
+    let is_unconfirmed = entry.miss.is_some_and(|it| it.unconfirmed)
+        || entry.run.as_ref().is_some_and(|it| it.unconfirmed);
     json!({
+        "unconfirmed": is_unconfirmed,
+        language.spell("acknowledged_by"): ack.map(|it| &it.by),
+        language.spell("acknowledged_at"): ack.map(|it| time(language, it.at)),
         language.spell("due_at"): entry.due_at.map(|it| time(language, it)),
         "run": entry.run.as_ref().map(|it| run(language, it)),
         "miss": entry.miss.map(|it| miss(language, it)),

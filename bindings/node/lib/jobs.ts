@@ -14,7 +14,7 @@ export interface JobRun {
   manual: boolean
 }
 
-/** Consecutive occurrences of a `cron` job that no host ran. */
+/** Consecutive occurrences of a `cron` job that have no run on record. */
 export interface JobMiss {
   count: number
   /** The scheduled time of the last of them. */
@@ -26,7 +26,7 @@ export interface JobRecord {
   name: string
   /** In milliseconds. For a `cron` job, it is the time from the last start to the next occurrence. */
   period: number
-  /** Whether the last run that is over did not succeed. */
+  /** Whether the last run that is over did not succeed, and is not acknowledged. */
   failed: boolean
   overdue: boolean
   dueAt: Date
@@ -49,12 +49,17 @@ export interface JobHistoryEntry {
   dueAt: Date | null
   run: JobRun | null
   miss: JobMiss | null
+  /** Whether the store may have lost the run's result, or the runs that seem to be missed. */
+  unconfirmed: boolean
+  /** Who has closed its alert with `leasehold jobs --ack`. */
+  acknowledgedBy: string | null
+  acknowledgedAt: Date | null
 }
 
 /** @internal */
 export function parseRecords<T extends JobRecord | JobHistoryEntry>(json: string): T[] {
   return JSON.parse(json, (key, value) =>
-    ['startedAt', 'dueAt', 'last'].includes(key) && value !== null
+    ['startedAt', 'dueAt', 'last', 'acknowledgedAt'].includes(key) && value !== null
       ? new Date(Math.round(value))
       : value,
   )

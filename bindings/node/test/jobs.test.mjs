@@ -20,7 +20,9 @@ test('a failure and its retry are recorded only on request', async (locks) => {
   assert.deepEqual(second.lastFailure, first.lastRun)
   assert.equal(second.dueAt.getTime() - second.lastRun.startedAt.getTime(), 3_600_000)
   assert.deepEqual(await locks.jobs('other'), [])
-  const history = [second.lastRun, first.lastRun].map((run) => ({ dueAt: null, run, miss: null }))
+  const plain = { dueAt: null, miss: null, unconfirmed: false }
+  const open = { acknowledgedBy: null, acknowledgedAt: null }
+  const history = [second.lastRun, first.lastRun].map((run) => ({ ...plain, ...open, run }))
   assert.deepEqual(await locks.jobHistory('job'), history)
   assert.deepEqual(await locks.jobHistory('unrecorded'), [])
 })

@@ -98,8 +98,8 @@ class Cron(Case):
         self.assertEqual(
             self.locks.job_history("job")[:2],
             [
-                leasehold.JobHistoryEntry(at, record.last_run, None),
-                leasehold.JobHistoryEntry(at - timedelta(hours=2), None, miss),
+                leasehold.JobHistoryEntry(at, record.last_run, None, False, None, None),
+                leasehold.JobHistoryEntry(at - timedelta(hours=2), None, miss, False, None, None),
             ],
         )
 
@@ -110,6 +110,22 @@ class Cron(Case):
         self.assertEqual([it.run and it.run.fencing_token for it in history], tokens[:1:-1])
         self.assertEqual({(it.due_at, it.miss) for it in history}, {(None, None)})
         self.assertEqual(self.locks.job_history("other"), [])
+
+    def test_the_history_shows_what_is_unconfirmed_and_who_has_acknowledged_it(self) -> None:
+        fields = "token=1,start=120000,elapsed=0,period=0,count=1,first=60000,last=60000"
+        for label in (f"job1,unconfirmed,{fields}", f"job1,acked,{fields},user=ops"):
+            self.locks.lock("leasehold-job.a", shared=True, label=label).acquire().into_lease()
+        (entry,) = self.locks.job_history("a")
+        self.assertTrue(entry.unconfirmed)
+        self.assertRegex(entry.acknowledged_by or "", "^ops@")
+        self.assertEqual(entry.acknowledged_at, datetime.fromtimestamp(120, UTC))
+
+    def test_a_failed_run_says_that_its_retries_are_skipped(self) -> None:
+        job = self.locks.cron("job", daily(0)[0], timezone="UTC")
+        with self.assertLogs("leasehold", "WARNING") as logs:
+            self.assertRaises(ZeroDivisionError, job.run, lambda: 1 / 0)
+            self.assertIsNone(job.run(occurrence))
+        self.assertIn("retry_failed", logs.output[0])
 
     def test_a_run_of_unknown_outcome_is_started_and_no_failure(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"

@@ -136,7 +136,7 @@ pub(crate) enum Command {
     Crontab(Crontab),
     #[command(skip)]
     CrontabChild(CrontabChild),
-    /// Show the last runs of periodic jobs, or pause and resume them
+    /// Show the last runs of periodic jobs, close their alerts or pause them
     ///
     /// Exit status: 0, or 1 if --check finds a problem, --forget no record or --resume no pause;
     /// 2 error.

@@ -43,6 +43,8 @@ pub(crate) const USER: &str = "LEASEHOLD_USER";
 pub(crate) const ON_FAILURE: &str = "LEASEHOLD_ON_FAILURE";
 /// Set for that command: the exit status of the run or the call.
 pub(crate) const STATUS: &str = "LEASEHOLD_STATUS";
+/// Read: the device and the inode of the stream that systemd has connected to its journal.
+pub(crate) const JOURNAL_STREAM: &str = "JOURNAL_STREAM";
 /// Set and read: the limit on open files that a crontab's runner had at its start.
 pub(crate) const OPEN_FILES: &str = "LEASEHOLD_OPEN_FILES";
 /// Set and read: precedes the name of a crontab's variable on its way to the command.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use leasehold::{Error, ErrorKind, JobRun};
+use nix::sys::signal::Signal;
 use rustix::process::{Resource, Rlimit, WaitStatus, getrlimit, setrlimit};
 use signal_hook::low_level::emulate_default_handler;
 
@@ -52,6 +53,14 @@ impl Exit {
         match self {
             Self::Code(code) => code,
             Self::Signal(signal) => u8::try_from(signal).unwrap_or(0).saturating_add(128),
+        }
+    }
+
+    /// For example `status 137, SIGKILL`. A shell, too, reports a signal as 128 plus its number.
+    pub(crate) fn describe(status: i32) -> String {
+        match Signal::try_from(status.saturating_sub(128)) {
+            Ok(signal) => format!("status {status}, {signal}"),
+            Err(_) => format!("status {status}"),
         }
     }
 

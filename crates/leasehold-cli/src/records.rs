@@ -2,13 +2,16 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::{Holder, HolderKind, JobMiss, JobOutcome, JobPause, JobRecord, JobRun};
+use leasehold::{
+    Holder, HolderKind, JobAbsence, JobAck, JobMiss, JobOutcome, JobPause, JobRecord, JobRun,
+};
 use serde_json::{Value, json};
 
 use crate::{
     commands::show::millis,
     duration,
-    output::{escape, word},
+    exit::Exit,
+    output::{escape, with_name, word},
     time::Wall,
 };
 
@@ -71,17 +74,18 @@ pub(crate) fn run_of<'a>(holder: &Holder, job: Option<&'a JobRecord>) -> Option<
 
 /// For example `failed (status 3)`.
 pub(crate) fn outcome(run: &JobRun) -> String {
-    match run.status {
+    match run.status.map(Exit::describe) {
+        _ if run.unconfirmed => "unconfirmed".into(),
         Some(status) if run.outcome == JobOutcome::Running => format!(
-            "exited (status {status}), waiting for {} (see --leave-daemons and --allow-overlap)",
+            "exited ({status}), waiting for {} (see --leave-daemons and --allow-overlap)",
             escape(run.waiting_for.as_deref().unwrap_or("descendants"))
         ),
         Some(status) if run.outcome == JobOutcome::Terminated => {
-            format!("exited (status {status}), descendants stopped by --max-hold")
+            format!("exited ({status}), descendants stopped by --max-hold")
         }
-        Some(status) if run.unstarted => format!("failed to start (status {status})"),
+        Some(status) if run.unstarted => format!("failed to start ({status})"),
         None if run.unstarted => "failed to start (blocked by an old hold)".into(),
-        Some(status) => format!("{} (status {status})", run.outcome),
+        Some(status) => format!("{} ({status})", run.outcome),
         None if run.force_released => format!("{} (force-released)", run.outcome),
         None => run.outcome.to_string(),
     }
@@ -98,8 +102,10 @@ pub(crate) fn summary(job: &JobRecord) -> String {
         text = format!("{text}, previously {}", outcome(previous));
     }
     if job.unconfirmed_before.is_some() {
-        text = format!("unconfirmed, last known run {text}");
-    } else if job.is_unconfirmed() {
+        if !job.last_run.unconfirmed {
+            text = format!("unconfirmed, last known run {text}");
+        }
+    } else if job.unconfirmed_pause {
         text = format!("unconfirmed pause, last run {text}");
     } else if job.is_overdue() {
         text = format!("overdue, last run {text}");
@@ -107,6 +113,10 @@ pub(crate) fn summary(job: &JobRecord) -> String {
         text = format!("another command has the same name, last run {text}");
     } else if let Some(miss) = job.last_miss.filter(|_| job.has_missed()) {
         text = format!("missed {}, last run {text}", miss.count);
+    } else if let Some(miss) = job.unconfirmed_miss.filter(|_| job.is_unconfirmed()) {
+        text = format!("unconfirmed {}, last run {text}", miss.count);
+    } else if job.acknowledged.is_some() && job.is_healthy() {
+        text = format!("acknowledged, last run {text}");
     }
     match conflict(job) {
         Some(others) => format!("{text}; also scheduled as {others}"),
@@ -116,21 +126,86 @@ pub(crate) fn summary(job: &JobRecord) -> String {
 
 /// Why the job is unconfirmed, and what to do about it.
 pub(crate) fn unconfirmed(job: &JobRecord) -> Option<String> {
-    let Some(before) = job.unconfirmed_before else {
-        return unconfirmed_pause(job.pause.as_ref()?);
+    if let Some(before) = job.unconfirmed_before {
+        let before = Wall::from(before).to_seconds();
+        let lost = format!("a run or its result from before {before}");
+        Some(lost_runs(&job.name, &lost))
+    } else if job.unconfirmed_pause {
+        Some(lost_resume(&job.name, job.pause.is_some()))
+    } else {
+        let miss = job.unconfirmed_miss.filter(|_| job.is_unconfirmed())?;
+        Some(unconfirmed_miss(&job.name, miss))
+    }
+}
+
+/// The same for occurrences, which need no record.
+pub(crate) fn unconfirmed_miss(name: &str, miss: JobMiss) -> String {
+    let last = Wall::from(miss.last).to_seconds();
+    let lost = match miss.count {
+        1 => format!("the run of {last}"),
+        count => format!("{count} runs up to that of {last}"),
     };
-    Some(format!(
-        "the store has restarted or failed over, and may have lost a run or its result from before \
-         {}; read the hosts' logs before you run the job by hand",
-        Wall::from(before).to_seconds()
-    ))
+    lost_runs(name, &lost)
 }
 
 /// The same for a pause, which needs no record.
-pub(crate) fn unconfirmed_pause(pause: &JobPause) -> Option<String> {
-    let text = "the store has restarted or failed over since the job was paused, and may have lost \
-                a resume; pause or resume the job again";
-    pause.unconfirmed.then(|| text.into())
+fn unconfirmed_pause(name: &str, pause: &JobPause) -> Option<String> {
+    pause.unconfirmed.then(|| lost_resume(name, true))
+}
+
+fn lost_runs(name: &str, lost: &str) -> String {
+    format!(
+        "the store has restarted or failed over, and may have lost {lost}; read the hosts' logs \
+         before you run the job by hand, or {}",
+        ack_hint(name)
+    )
+}
+
+fn lost_resume(name: &str, is_paused: bool) -> String {
+    let step = match is_paused {
+        true => "pause or resume the job again",
+        false => "run the job by hand if it needs the skipped run",
+    };
+    format!(
+        "the store has restarted or failed over since the job was paused, and may have lost a \
+         resume; {step}, or {}",
+        ack_hint(name)
+    )
+}
+
+fn ack_hint(name: &str) -> String {
+    with_name("close the alert with leasehold jobs --ack NAME", name)
+}
+
+/// For example `by root@web-1 at 2027-03-29T06:00:00Z`.
+pub(crate) fn ack(ack: &JobAck) -> String {
+    let at = Wall::from(ack.at).to_seconds();
+    format!("by {} at {at}", escape(&ack.by))
+}
+
+/// The state of a job that has no record, for this `reason`.
+pub(crate) fn absence(reason: &JobAbsence) -> String {
+    match reason {
+        JobAbsence::Unconfirmed(_) => "unconfirmed, no record".into(),
+        JobAbsence::Acknowledged(it) => format!("no record, acknowledged {}", ack(it)),
+        _ => "no record".into(),
+    }
+}
+
+/// For example `missed 2, the last at 2027-03-29T01:00:00Z`.
+pub(crate) fn miss(miss: JobMiss) -> String {
+    let state = if miss.unconfirmed {
+        "unconfirmed"
+    } else {
+        "missed"
+    };
+    match miss.count {
+        1 => state.into(),
+        count => format!(
+            "{state} {count}, the last at {}",
+            Wall::from(miss.last).to_seconds()
+        ),
+    }
 }
 
 /// For example `3, last 5 m ago`.
@@ -151,9 +226,9 @@ pub(crate) fn pause(pause: &JobPause) -> String {
 }
 
 /// The line that `status` adds for a pause, which needs no record.
-pub(crate) fn pause_line(current: &JobPause) -> String {
+pub(crate) fn pause_line(name: &str, current: &JobPause) -> String {
     let mut text = format!("  paused: {}\n", pause(current));
-    text.extend(unconfirmed_pause(current).map(|it| format!("  unconfirmed: {it}\n")));
+    text.extend(unconfirmed_pause(name, current).map(|it| format!("  unconfirmed: {it}\n")));
     text
 }
 
@@ -240,8 +315,12 @@ pub(crate) fn text(job: &JobRecord) -> String {
     }
     text.extend(conflict(job).map(|it| format!("  also scheduled as: {it}\n")));
     // The line of a pause has its own explanation.
-    let doubt = job.unconfirmed_before.and_then(|_| unconfirmed(job));
+    let paused = job.pause.as_ref();
+    let of_pause = paused.and_then(|it| unconfirmed_pause(&job.name, it));
+    let doubt = unconfirmed(job).filter(|it| Some(it) != of_pause.as_ref());
     text.extend(doubt.map(|it| format!("  unconfirmed: {it}\n")));
+    let acknowledged = job.acknowledged.as_ref().map(ack);
+    text.extend(acknowledged.map(|it| format!("  acknowledged: {it}\n")));
     let due = if Some(job.due_at) < job.unconfirmed_before {
         "unconfirmed, was due"
     } else if job.is_overdue() {
@@ -282,12 +361,18 @@ pub(crate) fn run_object(run: &JobRun) -> Value {
         "manual": run.manual,
         "force_released": run.force_released,
         "unstarted": run.unstarted,
+        "unconfirmed": run.unconfirmed,
         "waiting_for": run.waiting_for,
     })
 }
 
 pub(crate) fn miss_object(miss: JobMiss) -> Value {
-    json!({ "count": miss.count, "last": Wall::from(miss.last).to_string() })
+    let last = Wall::from(miss.last).to_string();
+    json!({ "count": miss.count, "last": last, "unconfirmed": miss.unconfirmed })
+}
+
+pub(crate) fn ack_object(ack: &JobAck) -> Value {
+    json!({ "by": ack.by, "at": Wall::from(ack.at).to_string() })
 }
 
 pub(crate) fn object(job: &JobRecord) -> Value {
@@ -303,6 +388,7 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),
         "unconfirmed": job.is_unconfirmed(),
+        "acknowledged": job.acknowledged.as_ref().map(ack_object),
         "hint": unconfirmed(job),
         "last_miss": job.last_miss.map(miss_object),
         "last_skip": job.last_skip.map(|it| Wall::from(it).to_string()),

@@ -142,9 +142,8 @@ impl Store {
     }
 
     /// Says where a store is that nobody named: it is not shared with other users and machines.
-    /// Only to those who watch: to a job that ran well, it would be a mail each time.
     pub(crate) fn note(&self, reporter: &Reporter) {
-        if self.by_default && reporter.is_watched() {
+        if self.by_default {
             let message = format!("local store {self}; other users and machines do not see it");
             reporter.say(Level::Note, message);
         } else {

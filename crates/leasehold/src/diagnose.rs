@@ -9,7 +9,7 @@ use crate::{
     backend::{
         CallContext, Failure,
         common::duration::rounded,
-        health::{Check, Finding},
+        health::{Check, Finding, Verdict},
     },
     client::Client,
     error::{Error, Result},
@@ -123,6 +123,23 @@ impl Client {
         self.driver().shared.acknowledged.mark(&mut findings);
         findings.append(&mut tried);
         findings
+    }
+
+    /// The finding of [`diagnose`](Self::diagnose) that a restart of Redis costs runs of jobs, unless
+    /// it is acknowledged. It takes no lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    #[doc(hidden)]
+    pub async fn restart_risk(&self) -> Option<Finding> {
+        let shared = &self.driver().shared;
+        let asked = (self.capabilities().name == "redis")
+            .then(|| shared.backend.diagnose(CallContext::NORMAL));
+        let mut findings = self.bounded(asked?, "diagnose").await.ok()?;
+        shared.acknowledged.mark(&mut findings);
+        let is_risk = |it: &Finding| it.verdict >= Verdict::Risk && !it.is_acknowledged;
+        (findings.into_iter()).find(|it| it.topic == "persistence" && is_risk(it))
     }
 }
 

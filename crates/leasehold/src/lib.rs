@@ -131,16 +131,16 @@ pub use client::Client;
 pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
-#[doc(hidden)]
-pub use jobs::JobListing;
 #[cfg(feature = "cron")]
 #[doc(hidden)]
-pub use jobs::PauseChange;
+pub use jobs::{Acknowledged, JobExpectation, PauseChange, Witnesses};
 #[cfg(feature = "cron")]
 pub use jobs::{Cron, Occurrence, StoreAccess};
+#[doc(hidden)]
+pub use jobs::{JobAbsence, JobListing};
 pub use jobs::{
-    JobCall, JobGuard, JobHistoryEntry, JobMiss, JobOutcome, JobPause, JobRecord, JobRun, JobSkip,
-    OncePer, Overview, SkipReason,
+    JobAck, JobCall, JobGuard, JobHistoryEntry, JobMiss, JobOutcome, JobPause, JobRecord, JobRun,
+    JobSkip, OncePer, Overview, SkipReason,
 };
 pub use lazy::LazyClient;
 pub use lease::Lease;

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use self::fleet::{Fleet, new_year};
 
+mod acks;
 mod crontab;
 mod endings;
 mod expiry;
@@ -28,6 +29,7 @@ mod outages;
 mod overlap;
 mod pauses;
 mod periods;
+mod runners;
 mod skips;
 mod stalls;
 mod verdicts;

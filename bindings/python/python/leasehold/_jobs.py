@@ -26,7 +26,7 @@ class JobRun:
 
 @dataclass(frozen=True)
 class JobMiss:
-    """Consecutive occurrences of a `cron` job that no host ran."""
+    """Consecutive occurrences of a `cron` job that have no run on record."""
 
     occurrences: int
     last: datetime
@@ -41,7 +41,7 @@ class JobRecord:
     period: float
     """In seconds. For a `cron` job, it is the time from the last start to the next occurrence."""
     failed: bool
-    """Whether the last run that is over did not succeed."""
+    """Whether the last run that is over did not succeed, and is not acknowledged."""
     overdue: bool
     due_at: datetime
     last_run: JobRun
@@ -68,6 +68,11 @@ class JobHistoryEntry:
     """The occurrence of a `cron` job's scheduled run, or the first that was missed."""
     run: JobRun | None
     miss: JobMiss | None
+    unconfirmed: bool
+    """Whether the store may have lost the run's result, or the runs that seem to be missed."""
+    acknowledged_by: str | None
+    """Who has closed its alert with `leasehold jobs --ack`."""
+    acknowledged_at: datetime | None
 
 
 def to_history(text: str) -> list[JobHistoryEntry]:
@@ -79,7 +84,7 @@ def to_records(text: str) -> list[JobRecord]:
 
 
 def _convert(values: dict[str, Any]) -> JobRecord | JobRun | JobMiss | JobHistoryEntry:
-    for key in values.keys() & {"started_at", "due_at", "last"}:
+    for key in values.keys() & {"started_at", "due_at", "last", "acknowledged_at"}:
         if values[key] is not None:
             values[key] = datetime.fromtimestamp(values[key], UTC)
     if "last" in values:

@@ -131,6 +131,9 @@ impl Internal {
 pub(crate) enum CrontabChild {
     Call(Box<CrontabCall>),
     Late {
+        /// The runner keeps a log.
+        #[arg(long)]
+        foreground: bool,
         /// Each job's arguments, as JSON.
         jobs: Vec<String>,
     },
@@ -145,9 +148,21 @@ pub(crate) struct CrontabProbe {
     /// A job's name, which the store must let this user read.
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// The name and then the schedule of each job that keeps a record.
+    /// The runner stays, and reads what to remember from stdout.
+    #[arg(long)]
+    pub(crate) foreground: bool,
+    /// What the last probe of this store has printed.
+    #[arg(long)]
+    pub(crate) memory: Option<String>,
+    /// That probe was for the same file.
+    #[arg(long)]
+    pub(crate) announced: bool,
+    /// The file was not just loaded, so the calls report an outage.
+    #[arg(long)]
+    pub(crate) again: bool,
+    /// The arguments of each job that keeps a record, as JSON.
     #[arg(last = true)]
-    pub(crate) schedules: Vec<String>,
+    pub(crate) jobs: Vec<String>,
 }
 
 #[derive(Args, Debug)]

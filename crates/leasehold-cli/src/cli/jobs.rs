@@ -130,7 +130,7 @@ fn parse_cron(
 #[command(group = ArgGroup::new("selection").args(["names", "name_prefix", "crontab"]).multiple(true))]
 #[command(group = ArgGroup::new("change")
     .requires("selection")
-    .conflicts_with_all(["check", "forget", "overdue_after"]))]
+    .conflicts_with_all(["check", "forget"]))]
 pub(crate) struct Jobs {
     /// Only these jobs [default: all that have a record]
     #[arg(value_name = "NAME", value_parser = check::name)]
@@ -156,15 +156,24 @@ pub(crate) struct Jobs {
     #[arg(long, requires = "names", conflicts_with_all = ["check", "overdue_after"])]
     pub(crate) forget: bool,
     /// Skip these cron jobs, unless they are run with --now
-    #[arg(long, group = "change", requires = "length")]
+    #[arg(
+        long,
+        group = "change",
+        requires = "length",
+        conflicts_with = "overdue_after"
+    )]
     pub(crate) pause: bool,
     /// With --pause: for how long, such as 2h or 14d
     #[arg(long = "for", value_name = "DUR", value_parser = duration::parse, requires = "pause")]
-    #[arg(conflicts_with_all = ["check", "forget", "overdue_after", "resume"])]
+    #[arg(conflicts_with_all = ["check", "forget", "overdue_after", "resume", "ack"])]
     pub(crate) length: Option<Duration>,
     /// End the pause of these jobs
-    #[arg(long, group = "change")]
+    #[arg(long, group = "change", conflicts_with = "overdue_after")]
     pub(crate) resume: bool,
+    /// Acknowledge the failed, missed and unconfirmed runs of these jobs, so that --check passes
+    /// until something new happens; it runs nothing
+    #[arg(long, group = "change")]
+    pub(crate) ack: bool,
 }
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -172,7 +181,7 @@ pub(crate) struct Overdue {
     /// How late a run may be before its job is overdue, for all jobs [default: each job's own; see
     /// `leasehold run --help`]
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
-    overdue_after: Option<Duration>,
+    pub(crate) overdue_after: Option<Duration>,
 }
 
 impl Overdue {

@@ -21,7 +21,7 @@ const PAGES: [(&str, &str, &str); 23] = [
     ("crontab import", "--namespace shop old.cron > app.cron", "namespace timezone user"),
     ("crontab check", "app.cron", "json"),
     ("crontab run", "app.cron", "once now url password-file"),
-    ("jobs", "--check --crontab app.cron", "check crontab pause for resume forget json url"),
+    ("jobs", "--check --crontab app.cron", "check crontab ack pause for resume forget json url"),
     ("status", "backup", "json url"),
     ("doctor", "--url redis://locks.internal", "json url"),
     ("list", "invoices/", "json url"),
@@ -105,6 +105,8 @@ fn option(arg: Arg, path: &str, usual: &str) -> Arg {
 /// One line for an option whose full help needs several.
 fn summary(path: &str, option: &str) -> Option<&'static str> {
     Some(match (path, option) {
+        (_, "ack") => "Close the alerts for failed, missed or lost runs",
+        (_, "forget") => "Delete the records of retired jobs",
         (_, "check") => "Exit with 1 if a job is unhealthy, or there is none",
         (_, "command") => "Run a shell command line instead of CMD",
         (_, "cron") => "Run each occurrence of a schedule on only one host",

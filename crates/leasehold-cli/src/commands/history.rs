@@ -47,6 +47,7 @@ pub(super) fn array(history: &[JobHistoryEntry]) -> Value {
             "due_at": entry.due_at.map(|it| Wall::from(it).to_string()),
             "run": entry.run.as_ref().map(records::run_object),
             "miss": entry.miss.map(records::miss_object),
+            "acknowledged": entry.acknowledged.as_ref().map(records::ack_object),
         })
     };
     history.iter().map(object).collect()
@@ -55,10 +56,9 @@ pub(super) fn array(history: &[JobHistoryEntry]) -> Value {
 pub(super) fn cells(entry: &JobHistoryEntry) -> [Option<String>; 7] {
     let time = |it: SystemTime| Wall::from(it).to_seconds();
     let run = entry.run.as_ref();
-    let miss = entry.miss.map(|it| match it.count {
-        1 => "missed".into(),
-        count => format!("missed {count}, the last at {}", time(it.last)),
-    });
+    let outcome = run.map(records::outcome).or(entry.miss.map(records::miss));
+    let ack =
+        (entry.acknowledged.as_ref()).map(|it| format!("; acknowledged {}", records::ack(it)));
     [
         entry.due_at.map(time),
         run.map(|it| time(it.started_at)),
@@ -66,6 +66,6 @@ pub(super) fn cells(entry: &JobHistoryEntry) -> [Option<String>; 7] {
         run.map(|it| escape(&it.host) + if it.manual { " (by hand)" } else { "" }),
         run.map(|it| it.pid.to_string()),
         run.map(|it| it.fencing_token.to_string()),
-        run.map(records::outcome).or(miss),
+        outcome.map(|it| it + &ack.unwrap_or_default()),
     ]
 }

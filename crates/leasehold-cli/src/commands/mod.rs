@@ -14,7 +14,9 @@ pub(crate) mod install;
 pub(crate) mod man;
 pub(crate) mod schedule;
 
+mod ack;
 mod acquire;
+mod changes;
 mod doctor;
 mod elect;
 mod eviction;
@@ -23,6 +25,7 @@ mod history;
 mod jobs;
 mod lease;
 mod list;
+mod lookup;
 mod nodes;
 mod pause;
 mod periodic;

@@ -1,18 +1,19 @@
 //! `leasehold jobs --pause` and `leasehold jobs --resume`
 
-use std::{collections::BTreeSet, time::SystemTime};
+use std::time::SystemTime;
 
-use futures_util::{StreamExt, future::join_all};
-use leasehold::{Client, ErrorKind, Holder, HolderKind, JobRecord, JobRun, PauseChange};
+use futures_util::StreamExt;
+use leasehold::{Client, Holder, HolderKind, JobRecord, JobRun, PauseChange};
 use serde_json::{Value, json};
 
 use super::{
+    changes::{change_all, line_of, list, named},
     crontab::{CrontabJob, CrontabJobs},
     jobs::warn_of_damage,
 };
 use crate::{
     cli::{Global, Jobs},
-    concurrent::{AT_ONCE, in_order},
+    concurrent::in_order,
     env,
     exit::{Exit, Problem},
     output::{self, Level, Reporter, escape, word},
@@ -21,7 +22,7 @@ use crate::{
     time::Wall,
 };
 
-const STORE_HINT: &str = "check the name with leasehold jobs, and give the job's store with --url \
+pub(super) const STORE_HINT: &str = "check the name with leasehold jobs, and give the job's store with --url \
                           or LEASEHOLD_URL; for a line that has never run, add --crontab FILE";
 const PREFIX_NOTE: &str = "a prefix covers only the cron jobs that have a record; to cover every \
                            line of a crontab, use --crontab FILE instead";
@@ -30,7 +31,7 @@ const RUNNER_HINT: &str = "unless the crontab is new, its jobs keep running else
 const NOW_HINT: &str = "Skipped runs are not made up for. To run a job by hand, add --now to its \
                         options, or use: leasehold crontab run FILE --now NAME\n";
 
-/// Pauses or resumes the selected jobs. One that is refused does not stop the others.
+/// Pauses or resumes the selected jobs.
 pub(super) async fn run(
     args: &Jobs,
     crontab: Option<&CrontabJobs>,
@@ -50,101 +51,19 @@ pub(super) async fn run(
         has_failed |= args.pause;
     }
     let change = |name| apply(args, crontab, (client, store), name);
-    let Changes {
-        reports,
-        unchanged,
-        has_errors,
-        mut outage,
-    } = change_all(&names, change, store, reporter).await;
-    has_failed |= has_errors;
-    if let Some(problem) =
-        outage.take_if(|it| it.kind() == ErrorKind::Unavailable && reports.is_empty())
-    {
-        return Err(problem);
-    }
+    let explain = |name: &str| {
+        let message = format!("{} is not paused in {store}", word(name));
+        reporter.say(Level::Note, message);
+    };
+    let changes = change_all(&names, change, explain, reporter).await?;
+    let reports = &changes.reports;
     // Printing comes last, because counting the runs of a long pause can take seconds.
-    print(&reports, &unchanged, store, args.pause, global.json)?;
+    print(reports, &changes.unchanged, store, args.pause, global.json)?;
     reports.iter().for_each(|it| it.warn_of_period(reporter));
-    if let Some(problem) = outage {
-        reporter.problem(&problem);
-        let message = format!("these jobs may be unchanged: {}", list(&unchanged));
-        return Err(Problem::usage(message).hint("repeat the command when the store is back"));
+    if let Some(crontab) = crontab.filter(|_| args.pause && changes.outage.is_none()) {
+        warn_of_wrong_store(crontab, reports, store, reporter);
     }
-    if let Some(crontab) = crontab.filter(|_| args.pause) {
-        warn_of_wrong_store(crontab, &reports, store, reporter);
-    }
-    // Only a job that is named must have been paused. A deploy may have added a line to the crontab.
-    let is_done = !reports.is_empty() && (unchanged.is_empty() || args.names.is_empty());
-    Ok(if has_failed {
-        Exit::ERROR
-    } else if is_done {
-        Exit::YES
-    } else {
-        Exit::NO
-    })
-}
-
-/// What came of all changes, in the order of the jobs.
-struct Changes<'a> {
-    reports: Vec<Report<'a>>,
-    unchanged: Vec<String>,
-    /// Whether an error was reported.
-    has_errors: bool,
-    /// Why the remaining jobs were left out.
-    outage: Option<Problem>,
-}
-
-async fn change_all<'a, F: Future<Output = Result<Option<Report<'a>>, Problem>> + Send>(
-    names: &'a [String],
-    change: impl Fn(&'a str) -> F + Send,
-    store: &Store,
-    reporter: &Reporter,
-) -> Changes<'a> {
-    let mut reports = Vec::new();
-    let mut unchanged = Vec::new();
-    let (mut outage, mut has_errors, mut was_silent) = (None, false, false);
-    // A change is not cancel safe, so each batch runs to its end.
-    for batch in names.chunks(AT_ONCE) {
-        if outage.is_some() {
-            unchanged.extend_from_slice(batch);
-            continue;
-        }
-        let changes = Vec::from_iter(batch.iter().map(|it| change(it)));
-        let results = join_all(changes).await;
-        // One lost reply is no outage, but a store that hangs would cost a timeout for each batch.
-        let is_silent = (results.iter()).all(|it| {
-            it.as_ref()
-                .is_err_and(|it| it.kind() == ErrorKind::Ambiguous)
-        });
-        let is_repeat = std::mem::replace(&mut was_silent, is_silent) && is_silent;
-        for (name, result) in batch.iter().zip(results) {
-            let kind = result.as_ref().err().map(Problem::kind);
-            match result {
-                Ok(Some(report)) => {
-                    reports.push(report);
-                    continue;
-                }
-                Ok(None) => reporter.say(
-                    Level::Note,
-                    format!("{} is not paused in {store}", word(name)),
-                ),
-                Err(problem) if kind == Some(ErrorKind::Unavailable) || is_repeat => {
-                    outage.get_or_insert(problem);
-                }
-                Err(problem) => {
-                    reporter.problem(&problem);
-                    has_errors = true;
-                }
-            }
-            unchanged.push(name.clone());
-        }
-    }
-    Changes {
-        reports,
-        unchanged,
-        has_errors,
-        outage,
-    }
+    changes.exit(args, has_failed, reporter)
 }
 
 fn print(
@@ -177,15 +96,10 @@ async fn select(
     client: &Client,
     reporter: &Reporter,
 ) -> Result<Vec<String>, Problem> {
-    if let Some(crontab) = crontab.filter(|_| args.names.is_empty()) {
-        return Ok(crontab.jobs.iter().map(|it| it.name.clone()).collect());
-    }
-    let Some(prefix) = &args.name_prefix else {
-        // Two changes of one job must not run at once.
-        let (mut names, mut seen) = (args.names.clone(), BTreeSet::new());
-        names.retain(|it| seen.insert(it.clone()));
+    if let Some(names) = named(args, crontab) {
         return Ok(names);
-    };
+    }
+    let prefix = args.name_prefix.as_deref().unwrap_or_default();
     let listing = client.job_listing(prefix).await?;
     warn_of_damage(&listing.damaged, reporter);
     let (mut names, mut periodic) = (Vec::new(), Vec::new());
@@ -219,10 +133,6 @@ async fn select(
     Ok(names)
 }
 
-fn list(names: &[String]) -> String {
-    Vec::from_iter(names.iter().map(|it| word(it))).join(", ")
-}
-
 /// A crontab can be paused in any store, so only the lack of records reveals a wrong one. That
 /// is known only if the command has covered every line that keeps a record.
 fn warn_of_wrong_store(
@@ -254,16 +164,11 @@ async fn apply<'a>(
     (client, store): (&Client, &Store),
     name: &'a str,
 ) -> Result<Option<Report<'a>>, Problem> {
-    let not_in_file = || {
-        Problem::usage(format!("the crontab has no valid job {}", word(name)))
-            .hint("leasehold crontab check FILE lists its jobs")
-    };
     let unknown = || {
         let message = format!("{} is not a known cron job in {store}", word(name));
         Problem::usage(message).hint(STORE_HINT)
     };
-    let line = crontab.map(|it| it.job(name).ok_or_else(not_in_file));
-    let line = line.transpose()?;
+    let line = line_of(crontab, name)?;
     let (schedule, user) = (line.map(|it| &it.cron), env::login_name());
     let change = match args.length {
         Some(length) => {

@@ -1,13 +1,16 @@
 //! What `run --cron` and `run --once-per` add to a plain run.
 
-use std::time::Duration;
+use std::{ffi::OsString, time::Duration};
 
 use leasehold::{
     Client, Cron, Error, ErrorKind, HolderKind, JobCall, JobEnding, JobSkip, Lock, OncePer,
     SkipReason, StoreAccess,
 };
 
-use super::{crontab::Notifier, show};
+use super::{
+    crontab::{Notifier, hides_failure},
+    show,
+};
 use crate::{
     child::Outcome,
     cli::{Global, Run, Schedule, Waiting},
@@ -195,6 +198,9 @@ impl<'a> Job<'a> {
     /// How the run has ended. An error proves that its command never started.
     pub(super) fn ending(&self, result: &Result<Outcome, Problem>) -> JobEnding {
         let status = |exit: Exit| Some(exit.get().into());
+        if result.as_ref().is_ok_and(|it| it.exit != Exit::YES) {
+            self.note_skipped_retries();
+        }
         match result {
             Err(problem) => JobEnding::NotStarted(status(problem.exit(Scheme::Run))),
             Ok(outcome) if outcome.is_stopped() => {
@@ -212,8 +218,39 @@ impl<'a> Job<'a> {
         }
     }
 
+    /// A scheduler would take its skipped retry for a success. Nothing retries a crontab's line.
+    fn note_skipped_retries(&self) {
+        let options = self.options;
+        if !(options.retry_failed || options.now || options.allow_overlap || options.line.is_some())
+        {
+            let message = format!(
+                "{}: the run did not succeed, and retries of this {} are skipped without \
+                 --retry-failed",
+                lock(self.name),
+                self.unit(),
+            );
+            self.reporter.say(Level::Note, message);
+        }
+    }
+
+    /// The record would show a success although a command of the pipeline has failed.
+    pub(super) fn warn_of_pipeline(&self, command: &[OsString]) {
+        let words = Vec::from_iter(command.iter().map(|it| it.to_string_lossy()));
+        let line = shlex::try_join(words.iter().map(|it| &**it)).unwrap_or_default();
+        if self.reporter.is_watched() && self.options.line.is_none() && hides_failure(&line) {
+            let message = "a pipeline succeeds even if a command before its last one fails";
+            let hint = "to fail the job then, start it with: -- bash -o pipefail -c '...'";
+            self.reporter
+                .say_hinted(Level::Warning, message, Some(hint));
+        }
+    }
+
+    fn unit(&self) -> &'static str {
+        self.cron.as_ref().map_or("period", |_| "occurrence")
+    }
+
     fn warn_of_no_retry(&self) {
-        let unit = self.cron.as_ref().map_or("period", |_| "occurrence");
+        let unit = self.unit();
         let message = format!(
             "{}: the command was told to stop but exited with 0, which uses up the {unit}, so it is \
              not retried",

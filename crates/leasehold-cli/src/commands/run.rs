@@ -48,8 +48,9 @@ pub(super) async fn run_work(
     };
     command.check()?;
     let job = command.job.as_ref();
-    if job.is_some() {
+    if let Some(job) = job {
         store::require_named(global, "a scheduled job")?;
+        job.warn_of_pipeline(&args.holding.command());
     }
     let skip = job.and_then(Job::past_deadline);
     let work = match remote {

@@ -39,7 +39,7 @@ pub(crate) async fn run(
     } else {
         reporter.say(Level::Info, format!("asked {store}"));
         let mut text = show::text(&status, job.as_ref(), &store, global.verbose > 0);
-        text.extend(pause.as_ref().map(records::pause_line));
+        text.extend(pause.as_ref().map(|it| records::pause_line(&args.name, it)));
         output::data(&text)?;
     }
     Ok(if status.is_free() {

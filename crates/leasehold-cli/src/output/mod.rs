@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Map, Value};
 
 pub(crate) use self::{
-    reporter::{Format, Level, Reporter, Stream},
+    reporter::{Format, Level, Reporter, Stream, is_log, keep_log},
     screen::{Key, Screen},
 };
 

@@ -108,6 +108,30 @@ pub(crate) struct Reporter {
 /// The writer thread starts with the first line: most runs print nothing.
 static LINES: OnceLock<SyncSender<Line>> = OnceLock::new();
 
+/// Set if the output is a log: whether its lines need the time.
+static LOG: OnceLock<bool> = OnceLock::new();
+
+/// From now on, the output is a log. So each line of text begins with the time, unless it goes to
+/// journald, which adds that.
+pub(crate) fn keep_log() {
+    let stream = rustix::fs::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    let is_journal = stream.is_ok_and(|it| env::get(env::JOURNAL_STREAM) == Some(it.into()));
+    let _ = LOG.set(!is_journal);
+}
+
+/// Whether the output is [a log](keep_log).
+pub(crate) fn is_log() -> bool {
+    LOG.get().is_some()
+}
+
+/// What a line of text begins with.
+fn stamp() -> String {
+    match LOG.get() {
+        Some(true) => time::wall().to_seconds() + " ",
+        _ => String::new(),
+    }
+}
+
 #[derive(Debug)]
 enum Line {
     Text(String),
@@ -149,9 +173,10 @@ impl Reporter {
         }
         let line = match self.format {
             Format::Text if self.colour => {
-                format!("{}{}:\x1b[0m {message}\n", level.colour(), level.word())
+                let (time, colour, level) = (stamp(), level.colour(), level.word());
+                format!("{time}{colour}{level}:\x1b[0m {message}\n")
             }
-            Format::Text => format!("{}: {message}\n", level.word()),
+            Format::Text => format!("{}{}: {message}\n", stamp(), level.word()),
             Format::Json => json_line(level, message, facts),
         };
         self.send(line);
@@ -184,7 +209,7 @@ impl Reporter {
             Stream::Stderr => "stderr",
         };
         let line = match self.format {
-            Format::Text => [super::word(job).as_bytes(), b": ", line, b"\n"].concat(),
+            Format::Text => [(stamp() + &super::word(job)).as_bytes(), b": ", line, b"\n"].concat(),
             Format::Json => {
                 let facts = [("job".into(), json!(job)), ("stream".into(), json!(name))];
                 json_line(

@@ -61,6 +61,9 @@ pub(crate) struct Look {
     /// The jobs whose records are damaged, by name.
     #[cfg_attr(not(feature = "serve"), allow(dead_code))]
     pub(crate) damaged: Vec<String>,
+    /// Why other jobs have none.
+    #[cfg_attr(not(feature = "serve"), allow(dead_code))]
+    pub(crate) absent_jobs: Vec<(String, leasehold::JobAbsence)>,
     /// What happened since the last look.
     pub(crate) changes: Vec<Change>,
 }
@@ -160,6 +163,7 @@ impl Reader {
             incomplete,
             paused_without_record,
             damaged,
+            absent_jobs,
             ..
         } = overview?;
         incomplete.map_or(Ok(()), Err)?;
@@ -178,6 +182,7 @@ impl Reader {
             jobs_denied,
             paused_without_record,
             damaged,
+            absent_jobs,
             changes,
         })
     }

@@ -21,6 +21,7 @@ mod failures;
 mod home;
 mod invisible;
 mod late;
+mod log;
 mod logins;
 mod losses;
 mod manual;
@@ -68,6 +69,14 @@ fn ask(store: &Store, arguments: &str) -> Said {
 
 fn job(annotation: &str, schedule: &str, command: &str) -> String {
     format!("# leasehold: {annotation}\n{schedule} {command}\n")
+}
+
+/// The runner's `log` without the time and the occurrence of each line.
+fn without_times(log: &str) -> String {
+    let lines = log
+        .lines()
+        .filter_map(|it| it.split_once(' ')?.1.split(" (due ").next());
+    lines.map(|it| format!("{it}\n")).collect()
 }
 
 fn seconds() -> u64 {

@@ -92,7 +92,9 @@ fn a_second_default_store_is_warned_about() {
             .env("XDG_STATE_HOME", home.path().join(state));
         let said = finish(command.args(["run", "j", "--", "true"]));
         assert_eq!(said.code(), 0, "{said:?}");
-        said.stderr
+        let (note, rest) = said.stderr.split_once('\n').unwrap();
+        assert!(note.starts_with("note: local store"), "{said:?}");
+        rest.to_owned()
     };
     assert_eq!(warning("custom"), "");
     assert_eq!(warning(".local/state"), "");

@@ -163,7 +163,7 @@ fn stores() {
             .args(["run", "j", "--", "true"]),
     );
     assert_eq!(refused(&said, 125).0, "LEASEHOLD_URL is set and empty");
-    let homeless = finish(bare().args(["run", "j", "--", "true"]));
+    let homeless = finish(bare().args(["run", "-q", "j", "--", "true"]));
     let (message, hint) = refused(&homeless, 125);
     assert!(message.contains("no state directory"), "{message}");
     assert!(hint.contains("--url file:PATH"), "{hint}");

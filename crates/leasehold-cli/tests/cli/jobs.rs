@@ -12,6 +12,7 @@ use crate::{
     terminal::Terminal,
 };
 
+pub(crate) mod acks;
 #[cfg(feature = "serve")]
 mod alerts;
 mod clocks;
@@ -26,6 +27,7 @@ mod endings;
 mod failures;
 mod history;
 mod mistakes;
+mod notes;
 #[cfg(feature = "serve")]
 mod on_call;
 mod pauses;
@@ -69,7 +71,9 @@ fn a_failure_is_shown_and_checked_until_a_rerun_succeeds() {
         "echo $LEASEHOLD_FENCING_TOKEN; exit 123 # secret",
     )
     .end();
-    assert_eq!((said.code(), said.stderr.as_str()), (123, ""));
+    let note = "note: lock \"job\": the run did not succeed, and retries of this period are skipped \
+                without --retry-failed\n";
+    assert_eq!((said.code(), said.stderr.as_str()), (123, note));
     assert_eq!(record(store)["last_run"]["fencing_token"], said.json());
     assert!(
         !store

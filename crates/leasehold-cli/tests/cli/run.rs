@@ -318,7 +318,7 @@ fn a_job_that_ran_well_prints_nothing() {
     let store = Store::new();
     let mut command = bare();
     command.env("XDG_STATE_HOME", store.path());
-    let said = finish(command.args(["run", "j", "--", "true"]));
+    let said = finish(command.args(["run", "j", "--url=file:", "--", "true"]));
     assert_eq!((said.code(), said.stderr.as_str()), (0, ""));
 }
 

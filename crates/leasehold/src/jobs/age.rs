@@ -89,6 +89,14 @@ impl Client {
         Ok(since)
     }
 
+    /// The schedule that a crontab has last had for the job `name`.
+    #[cfg(feature = "cron")]
+    pub(super) async fn sighted_schedule(&self, name: &str) -> Result<Option<super::Cron>> {
+        let (_, sightings) = self.sightings(name).await?;
+        let latest = sightings.iter().max_by_key(|it| it.since);
+        Ok(latest.and_then(|it| super::Cron::from_displayed(&it.schedule.text)))
+    }
+
     /// Makes the job `name` new again, and returns whether it was not.
     pub(super) async fn forget_sightings(&self, name: &str) -> Result<bool> {
         let (writer, sightings) = self.sightings(name).await?;

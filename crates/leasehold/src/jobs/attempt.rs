@@ -173,13 +173,14 @@ impl Call<'_> {
         loop {
             let poll = self.poll(occurrence, clock.now() - began, pause);
             // A read that fails is no evidence.
-            let (status, markers, record) =
-                tokio::join!(biased; client.inspect(name), self.read_markers(), client.job(name));
+            let (status, markers, record) = tokio::join!(biased;
+                client.inspect(name), self.markers.read_with_loss(), client.job(name));
             if let Ok(status) = status {
                 let mut holders = status.holders.into_iter();
                 sighting.update(holders.find(|it| it.value == holder.value), clock.now());
             }
-            let markers = markers.unwrap_or_default();
+            let (mut markers, lost_before) = markers.unwrap_or_default();
+            markers.retain(|it| !self.abandoned.contains(&it.token));
             let run = record.ok().flatten();
             let is_recorded = run.is_some_and(|it| Some(it.last_run.fencing_token) == holder.token);
             if is_recorded
@@ -187,6 +188,10 @@ impl Call<'_> {
                 || sighting.judge(Run::Unmarked, &poll) == Verdict::Skip
             {
                 return skipped(occurrence, markers, Some(holder));
+            }
+            // The holder has found the same, and so has written no marker.
+            if let Some(error) = lost_before.and_then(|it| self.may_be_forgotten(occurrence, it)) {
+                return Attempt::Unconfirmed(error);
             }
             if poll.is_last || poll.waited > limit {
                 break;
@@ -198,10 +203,14 @@ impl Call<'_> {
             "the run of {at} may not have started: {holder} took the lock, but has left no run \
              marker and sends no heartbeat"
         );
-        Attempt::Unconfirmed(busy.with_holder(message, holder).with_hint(
-            "check that host's log; if the job did not run, free the lock with leasehold release \
-             --force NAME --yes, and run the job by hand",
-        ))
+        let hint = match sighting.holder {
+            Some(_) => {
+                "check that host's log; if the job did not run, free the lock with leasehold \
+                 release --force NAME --yes, and run the job by hand"
+            }
+            None => "check that host's log; if the job did not run, run it by hand",
+        };
+        Attempt::Unconfirmed(busy.with_holder(message, holder).with_hint(hint))
     }
 
     /// Returns whether it has removed `kept`.

@@ -105,6 +105,12 @@ impl Occurrence {
     pub(super) fn wait_limit(&self, time: SystemTime, wait: Duration) -> Duration {
         wait.min(span(time, self.deadline).saturating_sub(LAST_ATTEMPT))
     }
+
+    /// How late its run may be by default. A late call is no miss, so the job is overdue only when no
+    /// host can start it any more.
+    pub(super) fn grace(&self) -> Duration {
+        span(self.at, self.deadline) + self.skew
+    }
 }
 
 impl Cron {

@@ -47,7 +47,7 @@ use crate::{
 #[must_use = "a job does nothing until it is run"]
 pub struct OncePer {
     pub(super) terms: Terms,
-    timing: Timing,
+    pub(super) timing: Timing,
     pub(super) retry_failed: bool,
     pub(super) unaligned: bool,
     pub(super) record: bool,
@@ -286,7 +286,7 @@ impl OncePer {
     /// Instead of a scheduled call whose work cannot start, records a failure with an exit status.
     ///
     /// It takes no lock and uses up no period. It records nothing if the call would be skipped or
-    /// blocked, or without [`with_record`](Self::with_record). Any later run replaces the failure.
+    /// blocked, or without [`with_record`](Self::with_record). The failure counts until the next run.
     ///
     /// # Errors
     ///

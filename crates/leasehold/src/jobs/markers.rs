@@ -15,7 +15,7 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, Instant, Label, Name, Owner, Ttl,
+    FencingToken, Holder, HolderKind, Instant, Label, Name, Owner, Status, Ttl,
     run::{MarkerAction, Run},
 };
 use tokio_util::sync::CancellationToken;
@@ -114,7 +114,7 @@ impl Marker {
     }
 
     /// Ignores unknown fields, and takes an unknown kind as final.
-    fn of(holder: &Holder, lost_before: Option<Duration>) -> Option<Self> {
+    fn of(holder: &Holder) -> Option<Self> {
         let owner = holder.owner()?;
         let label = owner.label();
         let fields: Vec<_> = label.strip_prefix(MARKER_VERSION)?.split(',').collect();
@@ -126,8 +126,7 @@ impl Marker {
         let user = wire::field(&fields, "user=");
         let pause = (seconds("first=").zip(seconds("occurrence=")))
             .filter(|_| fields.contains(&"pause"))
-            .map(|(first, last)| JobPause::new(first, last, user, &owner))
-            .map(|it| it.set_at(seconds("started=").unwrap_or_default(), lost_before));
+            .map(|(first, last)| JobPause::new(first, last, user, &owner));
         let paused_schedule =
             wire::field(&fields, "schedule=").map(|it| ScheduleId::new(&it.replace(';', ",")));
         Some(Self {
@@ -189,9 +188,21 @@ impl Markers {
 
     pub(super) async fn read_with_owners(&self) -> Result<Vec<(Owner, Marker)>> {
         let status = self.writer.read().await.map_err(|it| self.error(it))?;
-        let parse = |holder: &Holder| holder.owner().zip(Marker::of(holder, status.lost_before));
+        Ok(self.parse(&status).collect())
+    }
+
+    /// With the time before which the store may have lost some.
+    #[cfg(feature = "cron")]
+    pub(super) async fn read_with_loss(&self) -> Result<(Vec<Marker>, Option<SystemTime>)> {
+        let status = self.writer.read().await.map_err(|it| self.error(it))?;
+        let lost_before = status.lost_before.and_then(|it| UNIX_EPOCH.checked_add(it));
+        Ok((self.parse(&status).map(|it| it.1).collect(), lost_before))
+    }
+
+    fn parse(&self, status: &Status) -> impl Iterator<Item = (Owner, Marker)> {
+        let parse = |holder: &Holder| holder.owner().zip(Marker::of(holder));
         let markers = status.holders.iter().filter_map(parse);
-        Ok(markers.filter(|it| it.1.period == self.period).collect())
+        markers.filter(|it| it.1.period == self.period)
     }
 
     /// Stores a pause's `label`, and only then removes the `replaced` ones. Returns its owner.
@@ -361,9 +372,24 @@ impl OwnMarker {
         tokio::join!(biased; keep, complete);
         // Until then, another ending can follow.
         ended.cancelled().await;
-        if run.get().marker() == MarkerAction::Remove {
-            self.remove().await;
+        match run.get().marker() {
+            MarkerAction::Remove => self.remove().await,
+            MarkerAction::Keep if self.marker.is_final && !run.get().is_detached() => {
+                self.warn_of_skipped_retries();
+            }
+            _ => {}
         }
+    }
+
+    /// A scheduler would take its skipped retry for a success, and a skip itself must stay quiet.
+    fn warn_of_skipped_retries(&self) {
+        let name = &self.markers.writer.name.as_str()[MARKER_PREFIX.len()..];
+        let unit = self.marker.period.map_or("occurrence", |_| "period");
+        tracing::warn!(
+            target: "leasehold::skip", %name,
+            "the job's run did not succeed, and retries of this {unit} are skipped unless the job \
+             has the option retry_failed"
+        );
     }
 
     /// Removes earlier attempts at this occurrence, which a job that keeps failing would pile up.
@@ -371,7 +397,7 @@ impl OwnMarker {
     async fn prune(&self) -> Result<(), Failure> {
         let mut attempts = Vec::new();
         for holder in self.markers.writer.read().await?.holders {
-            if let (Some(marker), Some(owner)) = (Marker::of(&holder, None), holder.owner())
+            if let (Some(marker), Some(owner)) = (Marker::of(&holder), holder.owner())
                 && holder.kind == HolderKind::Kept
                 && (marker.period, marker.is_final) == (self.marker.period, false)
                 && (marker.period.is_some() || marker.occurrence == self.marker.occurrence)
@@ -400,7 +426,7 @@ impl Client {
     pub async fn reopen_period(&self, name: &str) -> Result<()> {
         let markers = wire::companion(MARKER_PREFIX, &Name::new(name)?)?;
         for holder in self.inspect(markers.as_str()).await?.holders {
-            if Marker::of(&holder, None).is_some_and(|it| it.period.is_some()) {
+            if Marker::of(&holder).is_some_and(|it| it.period.is_some()) {
                 self.force_release(markers.as_str(), &holder.value).await?;
             }
         }
@@ -416,5 +442,8 @@ pub(super) fn unconfirmed(run: &str, job: &str) -> Error {
     );
     Error::new(ErrorKind::Busy, message)
         .with_lock_name(job)
-        .with_hint("check the hosts' logs; if the job did not run, run it with --now")
+        .with_hint(
+            "read the hosts' logs; then run the job with --now, or close the alert with leasehold \
+             jobs --ack NAME",
+        )
 }

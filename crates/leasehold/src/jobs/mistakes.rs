@@ -1,8 +1,6 @@
 //! Fails a cron job's call that is skipped by mistake, and would be skipped again every time.
 
-use super::{
-    cron::Occurrence, markers::Marker, notes::MAX_ROLLOUT, occurrence::Call, record::JobRun,
-};
+use super::{JobRun, cron::Occurrence, markers::Marker, notes::MAX_ROLLOUT, occurrence::Call};
 use crate::{
     backend::common::warnings,
     error::{Error, ErrorKind, Result},

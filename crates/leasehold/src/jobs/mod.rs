@@ -13,10 +13,12 @@
 //! | Is a crontab's line too new to have run? | `age` |
 //! | What does the caller get? | a `guard`, or the reason for a `skip` |
 //! | What does a run's ending mean? | the core's `run` decides; `state` and `channel` pass that on |
-//! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
+//! | How did its runs end? | `recorder` writes each `outcome` to a `record`, and `query` reads it |
 //! | And those that run without the lock? | `overlap` |
 //! | Do hung runs or skips keep it from its work? | `stall` |
 //! | What may a crash of the store have removed from a record? | `loss` |
+//! | What does a crontab's runner tell monitors? | `runner` |
+//! | Has an operator dealt with an alert? | `acknowledging` stores an `ack` |
 //! | Which entries does a record keep? | `pruning` |
 //! | What were its last runs? | `history` |
 //! | Was one missed, or does the name have two schedules or commands? | `review` finds out, and adds `notes` |
@@ -24,20 +26,24 @@
 
 use std::time::{Duration, SystemTime};
 
-#[cfg(feature = "cron")]
 pub use self::{
-    cron::{Cron, Occurrence, StoreAccess},
-    pausing::PauseChange,
-};
-pub use self::{
+    ack::{JobAbsence, JobAck},
     guard::{JobCall, JobGuard},
     history::JobHistoryEntry,
     job::OncePer,
     notes::JobMiss,
+    outcome::{JobOutcome, JobRun},
     pause::JobPause,
     query::{JobListing, Overview},
-    record::{JobOutcome, JobRecord, JobRun},
+    record::JobRecord,
     skip::{JobSkip, SkipReason},
+};
+#[cfg(feature = "cron")]
+pub use self::{
+    acknowledging::{Acknowledged, JobExpectation},
+    cron::{Cron, Occurrence, StoreAccess},
+    pausing::PauseChange,
+    runner::Witnesses,
 };
 pub(crate) use self::{
     holder::longest_lifetime,
@@ -47,6 +53,9 @@ pub(crate) use self::{
     wire::{fnv, is_companion},
 };
 
+mod ack;
+#[cfg(feature = "cron")]
+mod acknowledging;
 mod age;
 #[cfg(feature = "cron")]
 mod attempt;
@@ -70,6 +79,7 @@ mod mistakes;
 mod notes;
 #[cfg(feature = "cron")]
 mod occurrence;
+mod outcome;
 mod overlap;
 mod pause;
 #[cfg(feature = "cron")]
@@ -84,6 +94,8 @@ mod retention;
 #[cfg(feature = "cron")]
 mod review;
 mod run;
+#[cfg(feature = "cron")]
+mod runner;
 mod skip;
 mod stall;
 mod state;

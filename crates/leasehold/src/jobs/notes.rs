@@ -2,14 +2,18 @@
 //! failures of overlapping runs, and descendants that keep a run alive. Notes are entries of their
 //! own, because a run's label has no room for them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    cmp::Reverse,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use leasehold_core::Owner;
 
 use super::{
+    JobOutcome,
     pause::JobPause,
-    record::{CLOCK_TOLERANCE, Entries, JobOutcome, Stored},
-    wire::{Kind, MIN_CRON_RETENTION, Note, Plan},
+    record::{CLOCK_TOLERANCE, Entries, Stored},
+    wire::{Gap, Kind, MIN_CRON_RETENTION, Note, Plan},
 };
 
 /// How long a miss fails the check, so that a monitor which polls can see it.
@@ -21,7 +25,7 @@ pub(super) const MAX_ROLLOUT: Duration = Duration::from_secs(3600);
 /// How many other schedules or commands a record keeps, for each kind of note.
 const MAX_SCHEDULES: usize = 3;
 
-/// Consecutive occurrences of a cron job that no host ran.
+/// Consecutive occurrences of a cron job that have no run on record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobMiss {
@@ -29,25 +33,88 @@ pub struct JobMiss {
     pub count: u32,
     /// The scheduled time of the last of them.
     pub last: SystemTime,
+    /// Whether the store may have lost their runs in a crash or a failover. Otherwise no host ran
+    /// them.
+    pub unconfirmed: bool,
+}
+
+/// How late a job was when a call noticed a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RecentGap {
+    length: Duration,
+    /// An allowance that was set explicitly.
+    pub(super) tolerated: Option<Duration>,
+}
+
+impl RecentGap {
+    pub(super) fn counts(self) -> bool {
+        Some(self.length) > self.tolerated
+    }
+}
+
+impl Gap {
+    pub(super) fn describe(self) -> JobMiss {
+        JobMiss {
+            count: self.count,
+            last: UNIX_EPOCH + self.last,
+            unconfirmed: self.unconfirmed,
+        }
+    }
+
+    pub(super) fn contains(self, time: Duration) -> bool {
+        (self.first..=self.last).contains(&time)
+    }
 }
 
 impl<'a> Entries<'a> {
     pub(super) fn last_miss(&self) -> Option<JobMiss> {
-        self.notes.iter().find_map(Stored::miss)
+        let mut misses = self.notes.iter().filter_map(Stored::miss);
+        misses.find(|it| !it.unconfirmed)
     }
 
-    /// The note of the longest gap that has ended recently, and by how much the job was late then.
-    pub(super) fn recent_gap(&self, now: Duration) -> Option<(&Stored<'a>, Duration)> {
-        let recent = self.notes.iter().filter(|it| it.is_recent(now));
+    /// The notes of the gaps that have ended recently.
+    pub(super) fn recent_gaps(&self, now: Duration) -> impl Iterator<Item = &Stored<'a>> {
+        (self.notes.iter()).filter(move |it| it.gap().is_some() && it.is_recent(now))
+    }
+
+    /// The longest of them that is not acknowledged, and is either `unconfirmed` or missed.
+    pub(super) fn longest_recent_gap(
+        &self,
+        unconfirmed: bool,
+        now: Duration,
+    ) -> Option<&Stored<'a>> {
+        let is_open = |it: &&Stored<'_>| {
+            it.gap().is_some_and(|it| it.unconfirmed == unconfirmed) && self.ack_of(it).is_none()
+        };
+        (self.recent_gaps(now).filter(is_open)).max_by_key(|it| it.gap_length())
+    }
+
+    /// The recent failures of runs without the lock, which later starts may have replaced, the
+    /// latest first.
+    pub(super) fn recent_failures(&self, now: Duration) -> Vec<&Stored<'a>> {
+        let mut recent = Vec::from_iter(self.noted(Note::Failed).filter(|it| it.is_recent(now)));
+        recent.sort_by_key(|it| Reverse(it.end()));
         recent
-            .filter_map(|it| Some((it, it.gap()?)))
-            .max_by_key(|it| it.1)
     }
 
-    /// The latest recent failure of a run without the lock, which later starts may have replaced.
-    pub(super) fn recent_failure(&self, now: Duration) -> Option<&Stored<'a>> {
-        let recent = self.noted(Note::Failed).filter(|it| it.is_recent(now));
-        recent.max_by_key(|it| it.end())
+    /// What sets the due time after `run`: a skipped call, a new schedule, or else that run.
+    pub(super) fn last_call<'b>(&'b self, run: &'b Stored<'a>, now: Duration) -> &'b Stored<'a> {
+        let Some(note) = self.rescheduled_after(run, now) else {
+            return self.skip_after(run).unwrap_or(run);
+        };
+        let mut skips = self.noted(Note::Skipped);
+        (skips.find(|it| it.start(now) >= note.start(now))).unwrap_or(note)
+    }
+
+    /// The latest schedule that a runner has loaded since `call`.
+    pub(super) fn rescheduled_after(
+        &self,
+        call: &Stored<'_>,
+        now: Duration,
+    ) -> Option<&Stored<'a>> {
+        let latest = self.noted(Note::Rescheduled).max_by_key(|it| it.end())?;
+        // A note that keeps an earlier due time starts then, so the run of that time replaces it.
+        (latest.start(now) > call.start(now)).then_some(latest)
     }
 
     /// The latest occurrence that was skipped on purpose since `run`, which then sets the due time.
@@ -59,22 +126,23 @@ impl<'a> Entries<'a> {
 
     /// Also those that have ended.
     pub(super) fn pauses(&self) -> impl Iterator<Item = JobPause> {
-        (self.notes.iter())
-            .filter_map(|it| Some(it.pause()?.set_at(it.entry.plan.start, self.lost_before)))
+        self.notes.iter().filter_map(Stored::pause)
     }
 
-    /// Until when pauses postpone the run that is due after `call`; zero if they do not.
+    /// Until when pauses and acknowledgements postpone the run that is due after `call`; zero if
+    /// they do not.
     pub(super) fn postponed_to(&self, call: &Stored<'_>) -> Duration {
         let plan = &call.entry.plan;
-        let after_pause = |due: &Duration| {
+        let postpone = |due: &Duration| {
             let excuses = |it: JobPause| plan.cron.is_some() && it.excuses(UNIX_EPOCH + *due);
             let notes = self
                 .notes
                 .iter()
                 .filter(|it| it.pause().is_some_and(excuses));
-            notes.map(|it| it.entry.plan.due()).find(|next| next > due)
+            let ends = notes.map(|it| it.entry.plan.due());
+            ends.chain([self.excuse(*due)]).find(|next| next > due)
         };
-        let due = std::iter::successors(after_pause(&plan.due()), after_pause).last();
+        let due = std::iter::successors(postpone(&plan.due()), postpone).last();
         due.unwrap_or_default()
     }
 
@@ -124,18 +192,25 @@ impl<'a> Entries<'a> {
             let Stored { entry, .. } = note;
             let mut newer = kept.iter().filter(|it| it.entry.kind == entry.kind);
             let is_needed = match entry.kind {
-                Kind::Note(Note::Missed { .. })
-                    if history.iter().any(|it| it.owner == note.owner) =>
-                {
-                    true
-                }
-                Kind::Note(Note::Missed { .. }) => {
-                    match kept.iter().filter_map(|it| it.gap()).max() {
+                _ if history.iter().any(|it| it.owner == note.owner) => true,
+                Kind::Note(Note::Missed(gap)) => {
+                    let is_alike = |it: &Gap| it.unconfirmed == gap.unconfirmed;
+                    let later = kept
+                        .iter()
+                        .filter(|it| it.gap().as_ref().is_some_and(is_alike));
+                    match later.filter_map(|it| it.gap_length()).max() {
                         None => now <= note.start(now) + MIN_CRON_RETENTION,
                         // A reader's own allowance may excuse a later and shorter gap, but not this one.
-                        longest => note.is_recent(now) && note.gap() > longest,
+                        longest => note.is_recent(now) && note.gap_length() > longest,
                     }
                 }
+                Kind::Note(Note::Acknowledged(_)) => self.needs_ack(note),
+                Kind::Note(Note::Rescheduled) => (self
+                    .runs()
+                    .next()
+                    .and_then(|it| self.rescheduled_after(it, now)))
+                .is_some_and(|it| it.owner == note.owner),
+                Kind::Note(Note::Forgotten) => run.is_none(),
                 Kind::Note(Note::Skipped) => {
                     newer.count() == 0 && run.is_some_and(|it| it.entry.token <= entry.token)
                 }
@@ -185,20 +260,27 @@ impl Stored<'_> {
         ))
     }
 
-    pub(super) fn miss(&self) -> Option<JobMiss> {
-        let Kind::Note(Note::Missed { count, last, .. }) = self.entry.kind else {
-            return None;
-        };
-        let last = UNIX_EPOCH + last;
-        Some(JobMiss { count, last })
+    pub(super) const fn gap(&self) -> Option<Gap> {
+        match self.entry.kind {
+            Kind::Note(Note::Missed(gap)) => Some(gap),
+            _ => None,
+        }
     }
 
-    /// For a miss, the time from its first occurrence to the call that noticed it.
-    fn gap(&self) -> Option<Duration> {
-        let Kind::Note(Note::Missed { first, .. }) = self.entry.kind else {
-            return None;
-        };
-        Some(self.entry.plan.start.saturating_sub(first))
+    pub(super) fn miss(&self) -> Option<JobMiss> {
+        self.gap().map(Gap::describe)
+    }
+
+    pub(super) fn lateness(&self) -> Option<RecentGap> {
+        Some(RecentGap {
+            length: self.gap_length()?,
+            tolerated: self.entry.plan.grace,
+        })
+    }
+
+    /// The time from a gap's first occurrence to the call that noticed it.
+    fn gap_length(&self) -> Option<Duration> {
+        Some(self.entry.plan.start.saturating_sub(self.gap()?.first))
     }
 
     /// By the writer's clock, so that all hosts agree on the order of two notes.

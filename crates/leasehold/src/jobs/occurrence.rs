@@ -48,7 +48,7 @@ pub(super) struct Call<'a> {
     pub(super) is_repeated: bool,
     /// The last holder in its way that was known to be alive.
     pub(super) live_holder: Option<Holder>,
-    markers: Markers,
+    pub(super) markers: Markers,
     /// The grants under which it did not start. Their markers are removed in the background.
     pub(super) abandoned: Vec<FencingToken>,
 }
@@ -269,7 +269,11 @@ impl<'a> Call<'a> {
     }
 
     /// The error for an occurrence whose marker the store may have lost in a crash or a failover.
-    fn may_be_forgotten(&self, occurrence: &Occurrence, lost_before: SystemTime) -> Option<Error> {
+    pub(super) fn may_be_forgotten(
+        &self,
+        occurrence: &Occurrence,
+        lost_before: SystemTime,
+    ) -> Option<Error> {
         (occurrence.at < lost_before && !self.job.retry_failed).then(|| {
             let at = self.cron.local_time(occurrence.at);
             unconfirmed(&format!("the run of {at}"), self.spec.name.as_str())
@@ -400,12 +404,10 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn plan(&self, occurrence: &Occurrence, manual: bool) -> Plan {
-        // A late call is no miss, so the job is overdue only when no host can start it any more.
         let next = self.cron.next_after(occurrence.at).unwrap_or(*occurrence);
-        let grace = span(next.at, next.deadline) + next.skew;
         let mut plan = self.job.plan(Duration::ZERO, manual);
         plan.period = span(UNIX_EPOCH + plan.start, occurrence.next);
-        plan.grace = plan.grace.or(Some(grace));
+        plan.grace = plan.grace.or(Some(next.grace()));
         plan.cron = Some(ScheduleId::new(&self.cron.to_string()));
         plan.occurrence = Some(span(UNIX_EPOCH, occurrence.at));
         plan

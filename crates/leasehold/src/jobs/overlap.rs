@@ -8,7 +8,8 @@ use std::time::Duration;
 use leasehold_core::{Owner, Ttl};
 
 use super::{
-    record::{Entries, JobOutcome, Stored},
+    JobOutcome,
+    record::{Entries, Stored},
     wire::{Entry, Kind},
 };
 use crate::driver::millis;
@@ -27,11 +28,11 @@ impl<'a> Entries<'a> {
         self.open_runs().next().or(unwatched)
     }
 
-    /// A crash that no run has reported yet, or else the latest that was reported recently.
-    pub(super) fn recent_crash(&self, now: Duration) -> Option<&Stored<'a>> {
+    /// The crashes that no run has reported yet, and then the latest that was reported recently.
+    pub(super) fn recent_crashes(&self, now: Duration) -> impl Iterator<Item = &Stored<'a>> {
         let reported = (self.latest_entries().into_iter())
             .filter(|it| it.entry.kind == Kind::Ended(JobOutcome::Crashed) && it.is_recent(now));
-        (self.unreported_crashes(now).next()).or(reported.max_by_key(|it| it.end()))
+        (self.unreported_crashes(now)).chain(reported.max_by_key(|it| it.end()))
     }
 
     /// The result for each crash before `run`, with the start entry that it replaces.

@@ -12,8 +12,8 @@ pub struct JobPause {
     pub until: SystemTime,
     /// Who set it, as `user@host` or only the host: untrusted text.
     pub by: String,
-    /// Whether it was set before a crash or a failover of the store, which may have lost a resume.
-    /// It is in effect all the same.
+    /// Whether the store may have lost a resume in a crash or a failover, and that has kept the job
+    /// from running for an hour. The pause is in effect all the same.
     pub unconfirmed: bool,
     /// An occurrence before this time had started or was overdue when the pause was set.
     pub(super) first: SystemTime,
@@ -22,22 +22,12 @@ pub struct JobPause {
 impl JobPause {
     /// From the entry of `owner`, whose times are since 1970.
     pub(super) fn new(first: Duration, last: Duration, user: Option<&str>, owner: &Owner) -> Self {
-        let host = owner.host();
         Self {
             until: UNIX_EPOCH + last,
-            by: match user {
-                Some(user) => format!("{user}@{host}"),
-                None => host,
-            },
+            by: operator(user, owner),
             unconfirmed: false,
             first: UNIX_EPOCH + first,
         }
-    }
-
-    /// The same if it was set at `time`, in a store that may have lost writes before `lost_before`.
-    pub(super) fn set_at(mut self, time: Duration, lost_before: Option<Duration>) -> Self {
-        self.unconfirmed = Some(time) < lost_before;
-        self
     }
 
     /// The pause that is in effect `now`. Concurrent commands can leave several, and all apply.
@@ -48,5 +38,14 @@ impl JobPause {
     /// Whether `occurrence` is neither overdue nor missed because of this pause.
     pub(super) fn excuses(&self, occurrence: SystemTime) -> bool {
         (self.first..=self.until).contains(&occurrence)
+    }
+}
+
+/// Who has written the entry of `owner`, as `user@host` or only the host.
+pub(super) fn operator(user: Option<&str>, owner: &Owner) -> String {
+    let host = owner.host();
+    match user {
+        Some(user) => format!("{user}@{host}"),
+        None => host,
     }
 }

@@ -150,7 +150,20 @@ impl Client {
     pub async fn last_job_pause(&self, name: &str) -> Result<Option<JobPause>> {
         let markers = self.markers(name)?.read().await?;
         let pauses = markers.into_iter().filter_map(|it| it.pause);
-        Ok(pauses.max_by_key(|it| it.until))
+        let Some(mut pause) = pauses.max_by_key(|it| it.until) else {
+            return Ok(None);
+        };
+        // Only the record tells what the pause has cost. A client need not be allowed to read it.
+        let record = self.record_writer(name)?;
+        match self.inspect(record.name.as_str()).await {
+            Ok(status) => {
+                let noted = Entries::of(&status).current_pause(record.now());
+                pause.unconfirmed = noted.is_some_and(|it| it.unconfirmed);
+            }
+            Err(error) if error.is_retryable() => return Err(error),
+            Err(_) => {}
+        }
+        Ok(Some(pause))
     }
 
     fn markers(&self, job: &str) -> Result<Markers> {
@@ -160,19 +173,19 @@ impl Client {
 }
 
 /// What the store has about one job.
-struct Snapshot {
+pub(super) struct Snapshot {
     marker_writer: Markers,
-    markers: Vec<(Owner, Marker)>,
-    record_writer: Writer,
-    entries: Status,
-    record: Option<JobRecord>,
-    cron: Option<Cron>,
+    pub(super) markers: Vec<(Owner, Marker)>,
+    pub(super) record_writer: Writer,
+    pub(super) entries: Status,
+    pub(super) record: Option<JobRecord>,
+    pub(super) cron: Option<Cron>,
     /// In whole seconds, like a marker's times.
     now: SystemTime,
 }
 
 impl Snapshot {
-    async fn read(client: &Client, name: &str, schedule: Option<&Cron>) -> Result<Self> {
+    pub(super) async fn read(client: &Client, name: &str, schedule: Option<&Cron>) -> Result<Self> {
         let marker_writer = client.markers(name)?;
         let record_writer = client.record_writer(name)?;
         let markers = marker_writer.read_with_owners().await?;
@@ -240,7 +253,7 @@ impl Snapshot {
 
     /// A change confirms a pause by being later than the store's loss. The store rounds that time up,
     /// and each reader converts it to its own clock, so a change just after a restart needs a margin.
-    fn time_of_change(&self) -> SystemTime {
+    pub(super) fn time_of_change(&self) -> SystemTime {
         let lost_before = self.entries.lost_before.unwrap_or_default();
         (self.now).max(UNIX_EPOCH + Duration::from_secs(lost_before.as_secs() + 2))
     }
@@ -251,10 +264,9 @@ impl Snapshot {
         until: SystemTime,
         user: &str,
     ) -> Result<PauseChange> {
-        let user = user
-            .chars()
-            .filter(|it| it.is_alphanumeric() || "._-".contains(*it));
-        let user = Some(String::from_iter(user.take(MAX_USER_CHARS))).filter(|it| !it.is_empty());
+        let user = stored_user(user);
+        let before = first - Duration::from_secs(1);
+        let skipped = self.cron.as_ref().and_then(|it| it.time_after(before).ok());
         let next = self.cron.as_ref().and_then(|it| it.next_after(until).ok());
         let set_at = self.time_of_change();
         let [start, first, last] = [set_at, first, until].map(|it| span(UNIX_EPOCH, it));
@@ -268,7 +280,10 @@ impl Snapshot {
             .replace(&label, retention, &replaced)
             .await?;
         let pause = JobPause::new(first, last, user.as_deref(), &owner);
-        let plan = Plan::new(set_at, span(set_at, next.map_or(until, |it| it.at)));
+        let plan = Plan {
+            occurrence: skipped.map(|it| span(UNIX_EPOCH, it)),
+            ..Plan::new(set_at, span(set_at, next.map_or(until, |it| it.at)))
+        };
         let note = Entry {
             user,
             ..Entry::new(
@@ -316,11 +331,19 @@ impl Snapshot {
     }
 }
 
-/// The schedule that a run, a skipped call or a pause has stored last.
+/// What a label can hold of the name of `user`.
+pub(super) fn stored_user(user: &str) -> Option<String> {
+    let user = (user.chars()).filter(|it| it.is_alphanumeric() || "._-".contains(*it));
+    Some(String::from_iter(user.take(MAX_USER_CHARS))).filter(|it| !it.is_empty())
+}
+
+/// The schedule that a run, a skipped call, a runner or a pause has stored last.
 fn latest_schedule(entries: &Entries<'_>, markers: &[(Owner, Marker)]) -> Option<Cron> {
     let marked = markers.iter().map(|(_, it)| (it.started, &it.schedule));
     let calls = entries.runs().take(1).chain(entries.noted(Note::Skipped));
-    let recorded = calls.map(|it| (UNIX_EPOCH + it.entry.plan.start, &it.entry.plan.cron));
+    let recorded = calls.map(|it| (it.entry.plan.start, it));
+    let loaded = entries.noted(Note::Rescheduled).map(|it| (it.end(), it));
+    let recorded = (recorded.chain(loaded)).map(|(at, it)| (UNIX_EPOCH + at, &it.entry.plan.cron));
     let mut schedules = Vec::from_iter(marked.chain(recorded));
     schedules.sort_by_key(|it| it.0);
     (schedules.iter().rev()).find_map(|it| Cron::from_displayed(&it.1.as_ref()?.text))

@@ -31,6 +31,7 @@ impl<'a> Entries<'a> {
 
     fn needed(&self, now: Duration) -> Vec<&Stored<'a>> {
         let mut needed = self.recent_runs();
+        needed.extend(self.failed_starts());
         needed.extend(self.relevant(now).into_iter().flatten());
         // A run without a result may still report a success, so it replaces the previous failure
         // only when a later run has ended.
@@ -40,7 +41,7 @@ impl<'a> Entries<'a> {
         let is_settled =
             |run: &&Stored<'_>| ended.is_some_and(|it| run.entry.token <= it.entry.token);
         needed.extend(self.failures(now).find(is_settled));
-        needed.extend(self.open_runs().chain(self.recent_crash(now)));
+        needed.extend(self.open_runs().chain(self.recent_crashes(now)));
         let overlapping = Vec::from_iter(needed.iter().copied().filter(|it| it.entry.overlaps));
         for Stored { entry: run, .. } in overlapping {
             needed.extend((self.all.iter()).find(|it| is_heartbeat_of(&it.entry, run)));

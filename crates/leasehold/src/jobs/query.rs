@@ -5,9 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use leasehold_core::{FencingToken, HolderKind, Label, Name, Status};
 
 use super::{
+    ack::JobAbsence,
     pause::JobPause,
     record::{Entries, JobRecord},
-    wire::{self, Entry, Kind, Plan, is_companion},
+    wire::{self, Entry, Kind, Note, Plan, is_companion},
     writer::Writer,
 };
 use crate::{
@@ -18,6 +19,9 @@ use crate::{
     client::Client,
     error::{Error, ErrorKind, Result},
 };
+
+/// How long a deleted record leaves a note. The shipped alert misses a record for one day.
+const FORGOTTEN: Duration = Duration::from_secs(2 * 24 * 3600);
 
 const RECORDS: Check = Check::new(
     "job records",
@@ -51,6 +55,9 @@ pub struct Overview {
     /// As in [`JobListing`].
     #[doc(hidden)]
     pub damaged: Vec<String>,
+    /// As in [`JobListing`].
+    #[doc(hidden)]
+    pub absent_jobs: Vec<(String, JobAbsence)>,
 }
 
 /// What one scan of the store shows about jobs. Each list is sorted by name.
@@ -64,6 +71,8 @@ pub struct JobListing {
     pub damaged: Vec<String>,
     /// The paused jobs that have no run on record.
     pub paused_without_record: Vec<(String, JobPause)>,
+    /// The jobs that have no run on record for a known reason.
+    pub absent: Vec<(String, JobAbsence)>,
 }
 
 impl JobListing {
@@ -90,10 +99,24 @@ impl Client {
     ///
     /// Safe: it changes nothing.
     pub async fn job(&self, name: &str) -> Result<Option<JobRecord>> {
+        Ok(self.job_listing_of(name).await?.records.pop())
+    }
+
+    /// Like [`job_listing`](Self::job_listing), for the one job `name`.
+    ///
+    /// # Errors
+    ///
+    /// As [`job`](Self::job).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    #[doc(hidden)]
+    pub async fn job_listing_of(&self, name: &str) -> Result<JobListing> {
         self.require_jobs()?;
         let companion = wire::companion(wire::PREFIX, &Name::new(name)?)?;
         let status = self.inspect(companion.as_str()).await?;
-        Ok(self.listing_of(&[status]).records.pop())
+        Ok(self.listing_of(&[status]))
     }
 
     /// The records of the periodic jobs whose names begin with `prefix`, sorted by name.
@@ -176,6 +199,7 @@ impl Client {
             incomplete,
             paused_without_record: listing.paused_without_record,
             damaged: listing.damaged,
+            absent_jobs: listing.absent,
         })
     }
 
@@ -195,8 +219,23 @@ impl Client {
         let status = self.inspect(writer.name.as_str()).await?;
         let entries = Entries::of(&status);
         let owners = entries.owners();
-        let removed = writer.remove(&owners).await;
-        removed.map_err(|failure| writer.shared.error(failure))?;
+        let delete = async {
+            if !owners.is_empty() {
+                // First, so that no monitor takes the record for lost.
+                let plan = Plan::new(self.clock().wall(), Duration::ZERO);
+                let note = Entry {
+                    hold: Some(FORGOTTEN),
+                    ..Entry::new(Kind::Note(Note::Forgotten), FencingToken::MIN, plan)
+                };
+                writer
+                    .store(&writer.owner(&note.label()), FORGOTTEN)
+                    .await?;
+            }
+            writer.remove(&owners).await
+        };
+        delete
+            .await
+            .map_err(|failure| writer.shared.error(failure))?;
         Ok(self.forget_sightings(name).await? || !owners.is_empty())
     }
 
@@ -290,8 +329,10 @@ impl Client {
             let entries = Entries::of(status);
             if let Some(record) = entries.record(now) {
                 listing.records.push(record);
-            } else if let Some(pause) = JobPause::current(entries.pauses(), wall) {
-                listing.paused_without_record.push((name.into(), pause));
+            } else {
+                let pause = entries.current_pause(now).map(|it| (name.into(), it));
+                listing.paused_without_record.extend(pause);
+                (listing.absent).extend(entries.absence(now).map(|it| (name.into(), it)));
             }
             if (status.holders.iter()).any(|it| it.kind == HolderKind::WrongType) {
                 listing.damaged.push(name.into());

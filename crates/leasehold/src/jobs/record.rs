@@ -3,14 +3,15 @@
 use std::{
     borrow::Cow,
     cmp::Reverse,
-    fmt,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use leasehold_core::{FencingToken, Holder, HolderKind, Owner, Status};
 
 use super::{
-    notes::JobMiss,
+    ack::JobAck,
+    notes::{JobMiss, RecentGap},
+    outcome::{JobOutcome, JobRun},
     pause::JobPause,
     wire::{self, Entry, Kind, Note},
 };
@@ -29,7 +30,8 @@ pub struct JobRecord {
     /// the next occurrence.
     pub period: Duration,
     /// A cron job's expression and time zone, or an empty string if they are too long for the
-    /// record: untrusted text.
+    /// record: untrusted text. It is that of the last run, unless a crontab's runner has loaded
+    /// another since.
     pub cron: Option<String>,
     /// The latest run, which may still be running.
     pub last_run: JobRun,
@@ -45,7 +47,7 @@ pub struct JobRecord {
     pub overlapping_run: Option<JobRun>,
     /// When the next run should start: at the next occurrence, or one period after the last run, or
     /// two for an unaligned job. A manual run does not shift an aligned schedule. Paused
-    /// occurrences are not due. Skipped and overlapping ones move it on, unless a run has overrun by
+    /// and acknowledged occurrences are not due. Skipped and overlapping ones move it on, unless a run has overrun by
     /// an hour, or other holders have made the job skip for a day.
     pub due_at: SystemTime,
     /// How late a run may be before the job [is overdue](Self::is_overdue). Unless the job
@@ -73,65 +75,26 @@ pub struct JobRecord {
     /// Before when the store may have lost writes, if the next run was due earlier, or an earlier run
     /// has no result. The job may then have run, even if it seems overdue or crashed.
     pub unconfirmed_before: Option<SystemTime>,
-    pub(super) lost_before: Option<SystemTime>,
+    /// The unconfirmed occurrences that a call has noticed in the last 15 minutes.
+    #[doc(hidden)]
+    pub unconfirmed_miss: Option<JobMiss>,
+    /// As [`JobPause::unconfirmed`], but the pause may have ended.
+    #[doc(hidden)]
+    pub unconfirmed_pause: bool,
+    /// Who has acknowledged a failure, a miss or a delay that would otherwise fail the check now.
+    pub acknowledged: Option<JobAck>,
+    /// Before when the store may have lost writes.
+    #[doc(hidden)]
+    pub lost_before: Option<SystemTime>,
+    /// The time of the last acknowledgement of occurrences, and when it expects the next run.
+    pub(super) excused: Option<(SystemTime, SystemTime)>,
+    has_failed: bool,
     /// Two schedules have been in use for over an hour.
     has_lasting_conflict: bool,
-    /// How late the job was at the end of its longest recent miss.
-    recent_gap: Option<Duration>,
-    /// An allowance that was set explicitly.
-    tolerated_gap: Option<Duration>,
-}
-
-/// One run of a periodic job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct JobRun {
-    /// How it ended, if it has.
-    pub outcome: JobOutcome,
-    /// The exit status of a failed command. A run that is running or terminated has one if its
-    /// command has exited, and only descendants were left.
-    pub status: Option<i32>,
-    /// Where it ran: untrusted text.
-    pub host: String,
-    /// The process that held the lock.
-    pub pid: u32,
-    /// When it started. If its host's clock was wrong, the age of its entry in the store corrects that.
-    pub started_at: SystemTime,
-    /// How long it ran, or has been running. It is unknown after a crash, and for a
-    /// [started](JobOutcome::Started) run.
-    pub duration: Option<Duration>,
-    /// The fencing token of its lock.
-    pub fencing_token: FencingToken,
-    /// Whether [`OncePer::call_now`](crate::OncePer::call_now) started it.
-    pub manual: bool,
-    /// Whether it was [detached](crate::JobGuard::detach) from its lock, and has reported no failure.
-    pub overlaps: bool,
-    /// Whether it was terminated by a force-release.
-    pub force_released: bool,
-    /// Whether the call failed before it got the lock, as for a missing command. The fencing token
-    /// is then that of the run before it, or 1.
-    pub unstarted: bool,
-    /// The processes that keep it running after its command has exited: untrusted text.
-    pub waiting_for: Option<String>,
-}
-
-/// The state of a [`JobRun`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum JobOutcome {
-    /// Its process sends heartbeats.
-    Running,
-    /// The work was completed.
-    Succeeded,
-    /// The work returned an error or was cancelled.
-    Failed,
-    /// It lost its lock, ran out of time or was told to stop.
-    Terminated,
-    /// Its heartbeats stopped without a result. The process may only be paused or partitioned.
-    Crashed,
-    /// It ran without the lock, and the record has only its start. It has reported no failure, so it
-    /// counts as a success.
-    Started,
+    /// The longest recent miss.
+    missed_gap: Option<RecentGap>,
+    /// The same for unconfirmed occurrences.
+    pub(super) unconfirmed_gap: Option<RecentGap>,
 }
 
 impl JobRecord {
@@ -143,11 +106,11 @@ impl JobRecord {
         !self.has_failed() && !self.is_overdue() && !self.has_missed() && !self.is_unconfirmed()
     }
 
-    /// Whether the latest run that is over did not succeed. A retry clears this only by succeeding.
+    /// Whether the latest run that is over did not succeed, and is not
+    /// [acknowledged](Self::acknowledged). A retry clears this only by succeeding.
     #[must_use]
-    pub fn has_failed(&self) -> bool {
-        let last = self.last_finished.as_ref();
-        last.is_some_and(|run| !run.outcome.is_success())
+    pub const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// Whether the next run was more than [`grace`](Self::grace) late when the record was read.
@@ -163,53 +126,27 @@ impl JobRecord {
     /// and so does a lasting [conflict of schedules](Self::conflicting_schedules).
     #[must_use]
     pub fn has_missed(&self) -> bool {
-        self.recent_gap > self.tolerated_gap || self.command_conflict || self.has_lasting_conflict
+        self.missed_gap.is_some_and(RecentGap::counts)
+            || self.command_conflict
+            || self.has_lasting_conflict
     }
 
     /// Replaces the job's own allowance, for [`is_overdue`](Self::is_overdue) and
     /// [`has_missed`](Self::has_missed).
     pub const fn set_overdue_after(&mut self, allowance: Duration) {
-        (self.grace, self.tolerated_gap) = (allowance, Some(allowance));
+        self.grace = allowance;
+        if let Some(gap) = &mut self.missed_gap {
+            gap.tolerated = Some(allowance);
+        }
+        if let Some(gap) = &mut self.unconfirmed_gap {
+            gap.tolerated = Some(allowance);
+        }
     }
 
     /// The name in the record of `job`: the same, except that one over 498 bytes ends in a hash.
     #[must_use]
     pub fn listed_name(job: &str) -> Cow<'_, str> {
         wire::abbreviate(job)
-    }
-}
-
-impl JobRun {
-    /// The [`status`](Self::status) of a call that has failed for its configuration. The CLI exits
-    /// with it.
-    #[doc(hidden)]
-    pub const INVALID_STATUS: u8 = 125;
-}
-
-impl JobOutcome {
-    /// Whether the run has succeeded, or is [started](Self::Started) and so counts as a success.
-    #[must_use]
-    pub const fn is_success(self) -> bool {
-        matches!(self, Self::Succeeded | Self::Started)
-    }
-
-    /// The variant's name in lower case.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Terminated => "terminated",
-            Self::Crashed => "crashed",
-            Self::Started => "started",
-        }
-    }
-}
-
-impl fmt::Display for JobOutcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 
@@ -277,24 +214,35 @@ impl<'a> Entries<'a> {
         let plan = &scheduled.entry.plan;
         let (period, least_grace) = (plan.period, (plan.period / 2).min(Duration::from_secs(60)));
         let skip = self.skip_after(scheduled);
-        let last_call = skip.unwrap_or(scheduled);
-        let next = due(last_call, last, now).max(self.postponed_to(last_call));
+        let last_call = self.last_call(scheduled, now);
+        let schedule = self.rescheduled_after(scheduled, now).unwrap_or(scheduled);
+        let own_due = due(last_call, last, now);
+        let next = self.excuse(own_due).max(self.postponed_to(last_call));
         let stalled = self.stalled_since(scheduled, now);
-        let gap = self.recent_gap(now);
-        let has_failed = |it: &&Stored<'_>| !it.entry.kind.is_success();
-        let failure = finished.filter(has_failed);
-        let failure = failure.or(self.recent_failure(now));
-        let finished = failure.or(self.recent_crash(now)).or(finished);
+        let own_due = stalled.map_or(own_due, |it| it.min(own_due));
+        let due_at = stalled.map_or(next, |it| self.excuse(it).min(next));
+        let [missed, unconfirmed] = [false, true].map(|it| self.longest_recent_gap(it, now));
+        let failures = self.current_failures(now);
+        let failure = failures
+            .iter()
+            .copied()
+            .find(|it| self.ack_of(it).is_none());
+        let finished = failure.or(failures.first().copied()).or(finished);
         Some(JobRecord {
             name: self.job()?.into(),
             period,
-            cron: plan.cron.as_ref().map(|it| it.text.to_string()),
+            cron: schedule
+                .entry
+                .plan
+                .cron
+                .as_ref()
+                .map(|it| it.text.to_string()),
             last_run: self.run(last, now),
             last_finished: finished.map(|it| self.run(it, now)),
             last_success: success.map(|it| self.run(it, now)),
             last_failure: self.failures(now).next().map(|it| self.run(it, now)),
             overlapping_run: self.overlapping_run(now).map(|it| self.run(it, now)),
-            due_at: UNIX_EPOCH + stalled.map_or(next, |it| it.min(next)),
+            due_at: UNIX_EPOCH + due_at,
             grace: last_call
                 .entry
                 .plan
@@ -303,15 +251,20 @@ impl<'a> Entries<'a> {
             observed_at: UNIX_EPOCH + now,
             last_miss: self.last_miss(),
             last_skip: skip.map(|it| UNIX_EPOCH + it.start(now)),
-            pause: JobPause::current(self.pauses(), UNIX_EPOCH + now)
-                .filter(|_| plan.cron.is_some()),
+            pause: self.current_pause(now).filter(|_| plan.cron.is_some()),
             conflicting_schedules: self.conflicts(scheduled, now),
             command_conflict: self.has_command_conflict(now),
-            unconfirmed_before: self.unconfirmed_before([last_call, last], finished, now),
+            unconfirmed_before: self.unconfirmed_before(last_call, next, failure, now),
+            unconfirmed_miss: unconfirmed.and_then(Stored::miss),
+            unconfirmed_pause: plan.cron.is_some() && self.unconfirmed_pause(now).is_some(),
+            acknowledged: self.ack_in_effect(finished, own_due, now),
+            excused: (self.delay_ack())
+                .map(|it| (UNIX_EPOCH + it.end(), UNIX_EPOCH + it.entry.plan.due())),
+            has_failed: failure.is_some(),
             lost_before: self.lost_before.map(|it| UNIX_EPOCH + it),
             has_lasting_conflict: self.has_lasting_conflict(now),
-            recent_gap: gap.map(|it| it.1),
-            tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),
+            missed_gap: missed.and_then(Stored::lateness),
+            unconfirmed_gap: unconfirmed.and_then(Stored::lateness),
         })
     }
 
@@ -327,12 +280,13 @@ impl<'a> Entries<'a> {
         stored.age()
     }
 
-    /// Those of all entries but the pauses, which a later record must show too.
+    /// Those of all entries but the pauses, which a later record must show too, and the note of an
+    /// earlier deletion.
     pub(super) fn owners(&self) -> Vec<&Owner> {
         self.all
             .iter()
             .chain(&self.notes)
-            .filter(|it| it.pause().is_none())
+            .filter(|it| it.pause().is_none() && it.entry.kind != Kind::Note(Note::Forgotten))
             .map(|it| &it.owner)
             .collect()
     }
@@ -347,6 +301,16 @@ impl<'a> Entries<'a> {
             runs().find(|it| it.entry.kind.is_success()),
             runs().find(|it| !it.entry.plan.manual || it.entry.plan.cron.is_some()),
         ]
+    }
+
+    /// The runs that fail the check unless they are acknowledged, in the order in which it names them.
+    pub(super) fn current_failures(&self, now: Duration) -> Vec<&Stored<'a>> {
+        let [_, finished, ..] = self.relevant(now);
+        let failure = finished.filter(|it| !it.entry.kind.is_success());
+        let overlapping = self.recent_failures(now).into_iter();
+        (failure.into_iter().chain(overlapping))
+            .chain(self.recent_crashes(now))
+            .collect()
     }
 
     /// The runs that got the lock, and then failed, were terminated or crashed.
@@ -371,7 +335,7 @@ impl<'a> Entries<'a> {
         self.runs().filter(|it| it.entry.kind != Kind::Unstarted)
     }
 
-    /// Any later run replaces a call that did not start, because it may be of the same period.
+    /// A call that did not start counts only until a later run, which may be of the same period.
     pub(super) fn runs(&self) -> impl Iterator<Item = &Stored<'a>> {
         let latest = self.all.first().map(|it| it.entry.token);
         self.all.iter().filter(move |it| match it.entry.kind {
@@ -420,6 +384,7 @@ impl<'a> Entries<'a> {
             overlaps: entry.overlaps || outcome == JobOutcome::Started,
             force_released: entry.revoked,
             unstarted: entry.kind == Kind::Unstarted,
+            unconfirmed: outcome == JobOutcome::Crashed && self.may_be_cut_off(stored, now),
             waiting_for: exited.and_then(|it| it.descendants.clone()),
         }
     }

@@ -302,7 +302,7 @@ impl Recorder {
         note.status = Some(status);
         note.descendants = Some(descendants);
         // The schedule would leave no room for the names.
-        note.plan.cron = None;
+        (note.plan.cron, note.plan.occurrence) = (None, None);
         self.store(&note).await;
     }
 

@@ -1,7 +1,10 @@
 //! Compares a call of a cron job with the job's record, to find missed occurrences and other
 //! schedules or commands under the same name. Nothing here decides who runs.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    ops::Range,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use leasehold_core::FencingToken;
 
@@ -9,7 +12,7 @@ use super::{
     cron::{Cron, MAX_SKEW, Occurrence, span},
     markers::Marker,
     record::{CLOCK_TOLERANCE, Entries, Stored},
-    wire::{self, Entry, Kind, Note, Plan, ScheduleId},
+    wire::{self, Entry, Gap, Kind, Note, Plan, ScheduleId},
     writer::Writer,
 };
 use crate::backend::{Failure, common::warnings};
@@ -51,7 +54,7 @@ impl Review {
             return Vec::new();
         };
         let change = self.change(entries, previous, run);
-        let last_call = entries.skip_after(previous).unwrap_or(previous);
+        let last_call = entries.last_call(previous, now);
         let missed = self.missed(entries, last_call, run, now).await;
         change.into_iter().chain(missed).collect()
     }
@@ -63,7 +66,7 @@ impl Review {
         let Some(run) = entries.started_runs().next() else {
             return Ok(());
         };
-        let last_call = entries.skip_after(run).unwrap_or(run);
+        let last_call = entries.last_call(run, plan.start);
         // During a pause, only this note tells a resume that the job has a new schedule.
         let is_paused = |it: &Marker| it.pause.is_some() && it.occurrence >= self.occurrence.at;
         let is_new_schedule = self.markers.iter().any(is_paused)
@@ -202,52 +205,38 @@ impl Review {
         })
     }
 
-    /// The note about the occurrences between `previous` and `call`. If unsure, it counts none.
+    /// The notes about the occurrences between `previous` and `call`. If unsure, it counts none.
     async fn missed(
         &self,
         entries: &Entries<'_>,
         previous: &Stored<'_>,
         call: &Entry,
         now: Duration,
-    ) -> Option<Entry> {
+    ) -> Vec<Entry> {
         let plan = &previous.entry.plan;
-        let mut at = UNIX_EPOCH + plan.due();
+        let at = UNIX_EPOCH + plan.due();
         // The store's clock has seen less time pass than the clocks of the two hosts.
         let is_jump = previous.start(now) > plan.start + MAX_SKEW + CLOCK_TOLERANCE;
         if at >= self.occurrence.at
             || is_jump
-            || !self.has_schedule_of(plan)?
-            || self.cron.latest(at).ok()?.at != at
+            || self.has_schedule_of(plan) != Some(true)
+            || !self.cron.latest(at).is_ok_and(|it| it.at == at)
         {
-            return None;
+            return Vec::new();
         }
-        let pauses = Vec::from_iter(entries.pauses());
-        let (mut count, mut first, mut last) = (0, None, at);
-        while at < self.occurrence.at && count < MAX_MISSES {
-            let is_paused = pauses.iter().any(|it| it.excuses(at));
-            let may_have_run = Some(span(UNIX_EPOCH, at)) < entries.lost_before;
-            if !is_paused && !may_have_run && self.markers.iter().all(|it| it.occurrence != at) {
-                (count, first, last) = (count + 1, first.or(Some(at)), at);
-            }
-            at = self.cron.time_after(at).ok()?;
-            // This thread may also renew the job's lock.
-            tokio::task::coop::consume_budget().await;
-        }
-        let [first, last] = [first?, last].map(|it| span(UNIX_EPOCH, it));
+        let gaps = entries.gaps(&self.cron, at..self.occurrence.at, &self.markers);
         let plan = Plan {
             grace: self.allowance,
             // That leaves room in the label for the hold, which the history needs.
             cron: None,
+            occurrence: None,
             ..call.plan.clone()
         };
-        Some(Entry {
+        let note = |gap| Entry {
             elapsed: now.saturating_sub(plan.start),
-            ..Entry::of_run(
-                Kind::Note(Note::Missed { count, first, last }),
-                call.token,
-                plan,
-            )
-        })
+            ..Entry::of_run(Kind::Note(Note::Missed(gap)), call.token, plan.clone())
+        };
+        gaps.await.into_iter().map(note).collect()
     }
 
     fn has_schedule_of(&self, plan: &Plan) -> Option<bool> {
@@ -263,6 +252,47 @@ impl Review {
 }
 
 impl Entries<'_> {
+    /// The occurrences in `range`, which begins with one, that the record and the `markers` do not
+    /// account for: first the unconfirmed ones, and then the missed ones.
+    pub(super) async fn gaps(
+        &self,
+        cron: &Cron,
+        range: Range<SystemTime>,
+        markers: &[Marker],
+    ) -> Vec<Gap> {
+        let pauses = Vec::from_iter(self.pauses());
+        let acked = Vec::from_iter(self.notes.iter().filter_map(Stored::acked_gap));
+        let failed_starts = self.failed_starts();
+        let (mut gaps, mut at, mut total) = (Vec::<Gap>::new(), range.start, 0);
+        while at < range.end && total < MAX_MISSES {
+            let Ok(next) = cron.time_after(at) else {
+                break;
+            };
+            let time = span(UNIX_EPOCH, at);
+            let is_known = pauses.iter().any(|it| it.excuses(at))
+                || markers.iter().any(|it| it.occurrence == at)
+                || acked.iter().any(|it| it.contains(time))
+                || (failed_starts.iter()).any(|it| UNIX_EPOCH + it.entry.plan.due() == next);
+            let unconfirmed = Some(time) < self.lost_before;
+            match gaps.last_mut() {
+                _ if is_known => {}
+                Some(gap) if gap.unconfirmed == unconfirmed => {
+                    (gap.count, gap.last) = (gap.count + 1, time);
+                }
+                _ => gaps.push(Gap {
+                    count: 1,
+                    first: time,
+                    last: time,
+                    unconfirmed,
+                }),
+            }
+            (at, total) = (next, total + u32::from(!is_known));
+            // This thread may also renew the job's lock.
+            tokio::task::coop::consume_budget().await;
+        }
+        gaps
+    }
+
     /// The note that another schedule has followed a call with `plan`. A conflict continues that of
     /// an earlier call on the same schedule, whose note stays only while the next call is expected.
     fn rivalry(&self, kind: Kind, token: FencingToken, plan: Plan) -> Entry {
@@ -276,7 +306,11 @@ impl Entries<'_> {
     }
 }
 
-async fn add(writer: &Writer, notes: impl IntoIterator<Item = Entry>) -> Result<(), Failure> {
+/// Stores `notes`, and removes those that no longer matter.
+pub(super) async fn add(
+    writer: &Writer,
+    notes: impl IntoIterator<Item = Entry>,
+) -> Result<(), Failure> {
     for note in Vec::from_iter(notes) {
         writer
             .store(&writer.owner(&note.label()), note.retention())

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use super::record::{Entries, JobOutcome, Stored, due};
+use super::{
+    JobOutcome,
+    record::{Entries, Stored, due},
+};
 
 /// How long a run may go on after the next one was due, unless a later run has ended.
 const MAX_OVERRUN: Duration = Duration::from_secs(3600);

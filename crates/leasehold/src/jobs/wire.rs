@@ -45,13 +45,15 @@ pub(super) enum Kind {
 /// latest run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Note {
-    /// Nobody ran these occurrences, whose times are since 1970. Its plan is that of the next call,
-    /// but has no schedule, and a grace only if the job sets one.
-    Missed {
-        count: u32,
-        first: Duration,
-        last: Duration,
-    },
+    /// No run is on record for these occurrences. Its plan is that of the next call, but has no
+    /// schedule, and a grace only if the job sets one.
+    Missed(Gap),
+    /// An operator has dealt with this. Its plan is due at the first occurrence that is still open.
+    Acknowledged(Subject),
+    /// A runner has loaded the schedule in this plan, which sets the due time until the next call.
+    Rescheduled,
+    /// An operator has deleted the record.
+    Forgotten,
     /// A call with this plan found the job busy or paused, and was skipped on purpose.
     Skipped,
     /// An operator has paused the occurrences between these times since 1970. Its plan is due at the
@@ -68,6 +70,27 @@ pub(super) enum Note {
     Exited,
     /// A run without the lock has failed, or was terminated if it has no status.
     Failed,
+}
+
+/// Occurrences without a run, whose times are since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Gap {
+    pub(super) count: u32,
+    pub(super) first: Duration,
+    pub(super) last: Duration,
+    /// The store may have lost their runs.
+    pub(super) unconfirmed: bool,
+}
+
+/// What an acknowledgement covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// The run or the pause that has this start, and the note's token.
+    Entry(Duration),
+    /// The same for a run without a result, until it stores one.
+    Crash(Duration),
+    /// It is empty if the job was overdue without a miss, as a hung job or one with a period is.
+    Gap(Gap),
 }
 
 /// A cron schedule in a label.
@@ -88,7 +111,8 @@ pub(crate) struct Plan {
     pub(crate) period: Duration,
     pub(crate) grace: Option<Duration>,
     pub(crate) cron: Option<ScheduleId>,
-    /// A cron run's own, since 1970. Unknown if its label has no room for it.
+    /// A cron run's own, or the first that a pause skips, since 1970. Unknown if its label has no
+    /// room for it.
     pub(crate) occurrence: Option<Duration>,
     pub(crate) unaligned: bool,
     pub(crate) manual: bool,
@@ -115,7 +139,7 @@ pub(super) struct Entry {
     pub(super) descendants: Option<String>,
     /// The start of the first call in an unbroken series of [conflicts](Note::Conflict).
     pub(super) since: Option<Duration>,
-    /// Who has [paused](Note::Paused) the job.
+    /// Who has [paused](Note::Paused) or [acknowledged](Note::Acknowledged) the job.
     pub(super) user: Option<String>,
 }
 
@@ -224,6 +248,17 @@ impl Entry {
         }
     }
 
+    /// A lasting note that is made `now`, and expects the next run at `due`, which may be earlier.
+    #[cfg(feature = "cron")]
+    pub(super) fn expecting(note: Note, token: FencingToken, now: Duration, due: Duration) -> Self {
+        let mut plan = Plan::new(UNIX_EPOCH + now.min(due), Duration::ZERO);
+        plan.period = due - plan.start;
+        Self {
+            elapsed: now - plan.start,
+            ..Self::of_run(Kind::Note(note), token, plan)
+        }
+    }
+
     /// How long the store keeps it, at least.
     pub(super) fn retention(&self) -> Duration {
         self.hold.unwrap_or(self.plan.retention())
@@ -240,7 +275,11 @@ impl Entry {
             Kind::Ended(JobOutcome::Started) => "succeeded",
             Kind::Ended(outcome) => outcome.as_str(),
             Kind::Unstarted => "unstarted",
-            Kind::Note(Note::Missed { .. }) => "missed",
+            Kind::Note(Note::Missed(gap)) if gap.unconfirmed => "unconfirmed",
+            Kind::Note(Note::Missed(_)) => "missed",
+            Kind::Note(Note::Acknowledged(_)) => "acked",
+            Kind::Note(Note::Rescheduled) => "rescheduled",
+            Kind::Note(Note::Forgotten) => "forgotten",
             Kind::Note(Note::Skipped) => "skipped",
             Kind::Note(Note::Paused { .. }) => "paused",
             Kind::Note(Note::Displaced) => "displaced",
@@ -260,17 +299,32 @@ impl Entry {
         text.extend(plan.grace.map(|grace| format!(",grace={}", time(grace))));
         text.extend((lag > 0).then(|| format!(",lag={lag}")));
         text.extend(self.hold.map(|hold| format!(",hold={}", hold.as_secs())));
-        if let Kind::Note(Note::Missed { count, first, last }) = self.kind {
-            text += &format!(",count={count},first={},last={}", time(first), time(last));
-        }
-        if let Kind::Note(Note::Paused { first, last }) = self.kind {
-            text += &format!(",first={},last={}", time(first), time(last));
-        }
-        if let Kind::Note(Note::Contested { pair, first }) = self.kind {
-            text += &format!(",commands={pair:08x},first={}", time(first));
+        let range = |gap: Gap| {
+            let [first, last] = [gap.first, gap.last].map(time);
+            format!(",count={},first={first},last={last}", gap.count)
+        };
+        if let Kind::Note(note) = self.kind {
+            text += &match note {
+                Note::Missed(gap) => range(gap),
+                Note::Acknowledged(Subject::Gap(gap)) => {
+                    range(gap) + if gap.unconfirmed { ",unconfirmed" } else { "" }
+                }
+                Note::Acknowledged(Subject::Entry(start)) => format!(",of={}", time(start)),
+                Note::Acknowledged(Subject::Crash(start)) => format!(",of={},open", time(start)),
+                Note::Paused { first, last } => {
+                    format!(",first={},last={}", time(first), time(last))
+                }
+                Note::Contested { pair, first } => {
+                    format!(",commands={pair:08x},first={}", time(first))
+                }
+                _ => String::new(),
+            };
         }
         text.extend(self.since.map(|since| format!(",since={}", time(since))));
-        text.extend(self.user.as_ref().map(|user| format!(",user={user}")));
+        if let Some(user) = &self.user {
+            let room = Label::MAX_BYTES.saturating_sub(text.len());
+            text += head(&format!(",user={user}"), room);
+        }
         text.extend(plan.unaligned.then_some(",unaligned"));
         // In the stored format, a cron job's manual run has the flag `now`.
         let manual = plan.cron.as_ref().map_or(",manual", |_| ",now");
@@ -279,11 +333,9 @@ impl Entry {
         text.extend((self.kind == Kind::Ended(JobOutcome::Started)).then_some(",detached"));
         if let Some(cron) = &plan.cron {
             cron.write(&mut text);
-            let occurrence = plan
-                .occurrence
-                .map(|it| format!(",occurrence={}", time(it)));
-            text.extend(occurrence.filter(|it| text.len() + it.len() <= Label::MAX_BYTES));
         }
+        let occurrence = (plan.occurrence).map(|it| format!(",occurrence={}", time(it)));
+        text.extend(occurrence.filter(|it| text.len() + it.len() <= Label::MAX_BYTES));
         if let Some(descendants) = &self.descendants {
             let room = Label::MAX_BYTES.saturating_sub(text.len());
             text += head(&format!(",for={}", descendants.replace(',', ";")), room);
@@ -297,6 +349,14 @@ impl Entry {
         let value = |key: &str| field(&fields, key);
         let number = |key: &str| value(key)?.parse::<u64>().ok();
         let time = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
+        let gap = || {
+            Some(Gap {
+                count: value("count=")?.parse().ok()?,
+                first: time("first=")?,
+                last: time("last=")?,
+                unconfirmed: fields.contains(&"unconfirmed"),
+            })
+        };
         let kind = match fields[..] {
             [VERSION, "alive" | "working", ..] => Kind::Heartbeat,
             [VERSION, "started" | "overlapping", ..] => Kind::Started,
@@ -308,11 +368,14 @@ impl Entry {
             [VERSION, "failed", ..] => Kind::Ended(JobOutcome::Failed),
             [VERSION, "terminated", ..] => Kind::Ended(JobOutcome::Terminated),
             [VERSION, "unstarted", ..] => Kind::Unstarted,
-            [VERSION, "missed", ..] => Kind::Note(Note::Missed {
-                count: value("count=")?.parse().ok()?,
-                first: time("first=")?,
-                last: time("last=")?,
-            }),
+            [VERSION, "missed" | "unconfirmed", ..] => Kind::Note(Note::Missed(gap()?)),
+            [VERSION, "acked", ..] => Kind::Note(Note::Acknowledged(match time("of=") {
+                Some(start) if fields.contains(&"open") => Subject::Crash(start),
+                Some(start) => Subject::Entry(start),
+                None => Subject::Gap(gap()?),
+            })),
+            [VERSION, "rescheduled", ..] => Kind::Note(Note::Rescheduled),
+            [VERSION, "forgotten", ..] => Kind::Note(Note::Forgotten),
             [VERSION, "skipped", ..] => Kind::Note(Note::Skipped),
             [VERSION, "paused", ..] => Kind::Note(Note::Paused {
                 first: time("first=")?,
@@ -410,56 +473,4 @@ pub(crate) fn is_companion(status: &Status) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LONGEST: Duration = Duration::from_millis(MAX_MILLIS);
-
-    fn entry(kind: Kind, time: Duration, schedule: &str) -> Entry {
-        let plan = Plan {
-            start: time,
-            period: time,
-            grace: Some(time),
-            cron: Some(ScheduleId::new(schedule)),
-            occurrence: None,
-            unaligned: false,
-            manual: true,
-        };
-        Entry {
-            elapsed: time,
-            ..Entry::new(kind, FencingToken::MAX, plan)
-        }
-    }
-
-    #[test]
-    fn the_longest_entry_fits_into_a_label_with_a_schedule_of_any_length() {
-        for length in 1..300 {
-            let schedule = &"1,".repeat(150)[..length];
-            let result = |time| Entry {
-                lag: time,
-                status: Some(i32::MIN),
-                revoked: true,
-                hold: Some(Ttl::MAX_HOLD),
-                ..entry(Kind::Ended(JobOutcome::Terminated), time, schedule)
-            };
-            let read = Entry::parse(result(Duration::MAX).label().as_str()).unwrap();
-            assert_eq!(read, result(LONGEST), "{length}");
-            let kept = if length <= 10 { schedule } else { "" };
-            assert_eq!(&*read.plan.cron.unwrap().text, kept);
-        }
-        let (count, first, last) = (u32::MAX, LONGEST, LONGEST);
-        let mut miss = entry(Kind::Note(Note::Missed { count, first, last }), LONGEST, "");
-        (miss.hold, miss.plan.cron) = (Some(Ttl::MAX_HOLD), None);
-        assert_eq!(Entry::parse(miss.label().as_str()), Some(miss));
-    }
-
-    #[test]
-    fn a_long_list_of_descendants_is_cut() {
-        let note = Entry {
-            descendants: Some("é, ".repeat(100)),
-            ..entry(Kind::Note(Note::Exited), LONGEST, "@daily UTC")
-        };
-        let read = Entry::parse(note.label().as_str()).unwrap();
-        assert!(read.descendants.unwrap().starts_with("é, é, "));
-    }
-}
+mod tests;

@@ -5,12 +5,12 @@ use leasehold::JobHistoryEntry;
 use super::*;
 
 impl Fleet {
-    async fn history(&self) -> Vec<JobHistoryEntry> {
+    pub(super) async fn history(&self) -> Vec<JobHistoryEntry> {
         self.client().job_history("job").await.unwrap()
     }
 
     /// Each entry as its due time in `unit`s since midnight, and its outcome.
-    async fn outline(&self, unit: Duration) -> Vec<String> {
+    pub(super) async fn outline(&self, unit: Duration) -> Vec<String> {
         let units = |it: SystemTime| {
             it.duration_since(new_year())
                 .unwrap()
@@ -20,12 +20,23 @@ impl Fleet {
             let due = entry
                 .due_at
                 .map_or("manual".into(), |it| units(it).to_string());
-            match (entry.run, entry.miss) {
+            let row = match (entry.run, entry.miss) {
+                (Some(run), None) if run.unconfirmed => format!("{due} unconfirmed"),
+                (Some(run), None) if run.unstarted => format!("{due} unstarted"),
                 (Some(run), None) => format!("{due} {}", run.outcome),
                 (None, Some(miss)) => {
-                    format!("{due} to {} missed {}", units(miss.last), miss.count)
+                    let state = if miss.unconfirmed {
+                        "unconfirmed"
+                    } else {
+                        "missed"
+                    };
+                    format!("{due} to {} {state} {}", units(miss.last), miss.count)
                 }
                 both => panic!("{both:?}"),
+            };
+            match entry.acknowledged {
+                Some(ack) => format!("{row} by {}", ack.by.split('@').next().unwrap()),
+                None => row,
             }
         };
         self.history().await.into_iter().map(describe).collect()
@@ -169,5 +180,37 @@ async fn hosts_whose_clocks_differ_by_seconds_do_not_move_the_old_runs() {
                 .duration_since(entry.due_at.unwrap());
             assert!(late.unwrap() < SECOND);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_could_not_start_stays_in_the_history_and_is_no_miss() {
+    for fleet in fleets() {
+        fleet.run_hourly(0).await;
+        for minute in [60, 61, 120, 240] {
+            let hourly = job(&fleet.at(MINUTE * minute).await, "@hourly");
+            hourly.fail_to_start(127).await.unwrap();
+        }
+        fleet.run_hourly(241).await;
+        let expected = [
+            "4 succeeded",
+            "3 to 3 missed 1",
+            "4 unstarted",
+            "2 unstarted",
+            "1 unstarted",
+            "0 succeeded",
+        ];
+        let mut outline = fleet.outline(HOUR).await;
+        outline.sort_by_key(|it| expected.iter().position(|row| row == it));
+        assert_eq!(outline, expected);
+        assert!(!fleet.record().await.has_failed());
+
+        for hour in 5..60 {
+            let hourly = job(&fleet.at(HOUR * hour).await, "@hourly");
+            hourly.fail_to_start(127).await.unwrap();
+            call(&hourly).await.unwrap();
+        }
+        assert_eq!(fleet.history().await.len(), 20 + 19);
+        assert!(fleet.entries().await <= 20 + 19 + 1);
     }
 }

@@ -44,7 +44,8 @@ async fn a_missed_day_alerts_although_the_deadline_is_a_day() {
         assert_eq!(fleet.alert().await, None);
         assert_eq!(fleet.record().await.last_miss.unwrap().count, 1);
         assert!(fleet.client().forget_job("job").await.unwrap());
-        assert_eq!(fleet.entries().await, 0);
+        // The note of the deletion.
+        assert_eq!(fleet.entries().await, 1);
     }
 }
 

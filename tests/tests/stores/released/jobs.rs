@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Client, JobEnding, JobHistoryEntry, JobOutcome, JobRecord, JobRun};
+use leasehold::{Client, JobAbsence, JobEnding, JobHistoryEntry, JobOutcome, JobRecord, JobRun};
 use serde_json::{Value, json};
 
 use super::restore::MINUTE;
@@ -143,6 +143,30 @@ pub(super) async fn check_history_and_period(client: &Client, expected: &Value) 
     );
     let daily = client.lock("sync").once_per(Duration::from_hours(24));
     assert!(daily.call().await.unwrap().into_run().is_none());
+}
+
+/// `report` has the `expected` history, and a runner has loaded a new schedule. `retired` is forgotten.
+pub(super) async fn check_acknowledgements(client: &Client, expected: &Value) {
+    let summary = |entry: JobHistoryEntry| {
+        json!({
+            "outcome": entry.run.map(|it| it.outcome.as_str()),
+            "unconfirmed": entry.miss.filter(|it| it.unconfirmed).map(|it| it.count),
+            "acknowledged": entry.acknowledged.map(|it| it.by),
+        })
+    };
+    let history = client.job_history("report").await.unwrap();
+    assert_eq!(
+        Value::from_iter(history.into_iter().map(summary)),
+        *expected
+    );
+    let listing = client.job_listing("").await.unwrap();
+    let report = &listing.records[0];
+    assert_eq!(report.cron.as_deref(), Some("0 3 1 6 * UTC"));
+    assert!(report.is_healthy(), "{report:?}");
+    assert_eq!(listing.absent, [("retired".into(), JobAbsence::Forgotten)]);
+    let witnesses = client.job_witnesses("report").await.unwrap();
+    let witness = witnesses.choose().await.unwrap();
+    assert!(witness.contains(";web-1/"), "{witness}");
 }
 
 /// Of the overlapping runs of `report é`, one has succeeded, one was killed, and one is running. For two

@@ -118,6 +118,14 @@ async fn a_jobs_history_and_the_marker_of_a_period() {
 }
 
 #[tokio::test]
+async fn acknowledgements_and_the_notes_of_a_runner() {
+    let (server, format) = ([RedisServer::start()], "0.4.0/redis-jobs");
+    restore::redis(&server, format);
+    let expected = &restore::fixture(format)["history"];
+    jobs::check_acknowledgements(&connect(&server[0].url()).await, expected).await;
+}
+
+#[tokio::test]
 async fn an_adoption_marker_and_the_epoch_of_a_restarted_redis() {
     let server = [RedisServer::start()];
     restore::redis(&server, "0.2.0/redis");

@@ -55,6 +55,7 @@ pub(super) enum Mode {
 pub(super) struct Loaded {
     pub(super) crontab: Crontab,
     pub(super) settings: Settings,
+    pub(super) modified: SystemTime,
 }
 
 pub(super) struct Children<'a> {
@@ -68,6 +69,8 @@ pub(super) struct Children<'a> {
     /// The limit that commands get, if the runner has raised its own for the relays.
     open_files: Option<u64>,
     last_failure: Option<Exit>,
+    /// What the last successful probe has printed, and the file that it was for.
+    memory: Option<(String, Arc<Loaded>)>,
     global: &'a Global,
     reporter: &'a Reporter,
 }
@@ -76,7 +79,7 @@ enum Child {
     Call(Call, Link),
     /// The question whether these calls may start.
     Late(Vec<Call>, Option<ChildStdout>),
-    Probe,
+    Probe(Option<ChildStdout>),
     Hook(Hook),
 }
 
@@ -109,6 +112,7 @@ impl<'a> Children<'a> {
             pending,
             open_files: exec::raise_open_files(),
             last_failure: None,
+            memory: None,
             global,
             reporter,
         }
@@ -147,7 +151,9 @@ impl<'a> Children<'a> {
         &self,
         call: &Call,
         job: &Job,
-        Loaded { crontab, settings }: &Loaded,
+        Loaded {
+            crontab, settings, ..
+        }: &Loaded,
     ) -> io::Result<(Pid, Link)> {
         let (format, style) = match self.mode {
             // The relay puts each line into the log's format.
@@ -170,7 +176,7 @@ impl<'a> Children<'a> {
             command.arg(format!("--ttl={}ms", ttl.as_millis()));
         }
         let listener = call::prepare(&mut command, crontab, job, style == Some(Style::Job))?;
-        let (pid, relay) = self.spawn(command, &call.name, style)?;
+        let (pid, relay) = self.spawn(command, call, style)?;
         let link = Link {
             relay,
             listener,
@@ -186,8 +192,12 @@ impl<'a> Children<'a> {
         self.mode == Mode::Foreground && call.is_late && !self.ended.iter().any(is_same)
     }
 
-    /// Tries the store beside the calls, for a file that was `modified` then.
-    pub(super) fn probe(&mut self, loaded: &Arc<Loaded>, modified: SystemTime) {
+    /// Tries the store beside the calls: for a file that was just loaded, or else `again`.
+    pub(super) fn probe(&mut self, loaded: &Arc<Loaded>, again: bool) {
+        let is_probing = |it: &(Child, _)| matches!(it.0, Child::Probe(_));
+        if again && self.running.values().any(is_probing) {
+            return;
+        }
         let spawn = || {
             let mut command =
                 (loaded.settings).child("probe", self.global, self.global.log_format)?;
@@ -195,11 +205,19 @@ impl<'a> Children<'a> {
             if self.mode == Mode::Once && !self.reporter.says(Level::Info) {
                 command.stderr(Stdio::null());
             }
-            probe::prepare(&mut command, &loaded.crontab, modified);
-            command.stdin(Stdio::null()).spawn()
+            command.args((self.mode == Mode::Foreground).then_some("--foreground"));
+            command.args(again.then_some("--again"));
+            if let Some((memory, probed)) = &self.memory
+                && probed.settings.has_store_of(&loaded.settings)
+            {
+                command.arg(format!("--memory={memory}"));
+                command.args(Arc::ptr_eq(probed, loaded).then_some("--announced"));
+            }
+            probe::prepare(&mut command, &loaded.crontab, loaded.modified);
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()
         };
         match spawn() {
-            Ok(child) => self.add(pid_of(&child), Child::Probe, loaded),
+            Ok(mut child) => self.add(pid_of(&child), Child::Probe(child.stdout.take()), loaded),
             Err(error) => self
                 .reporter
                 .say(Level::Warning, format!("cannot try the store: {error}")),
@@ -217,14 +235,7 @@ impl<'a> Children<'a> {
             Mode::Once => Level::Info,
             _ => Level::Note,
         };
-        relay::report(
-            self.reporter,
-            &call.name,
-            level,
-            "cancelled",
-            message,
-            Map::new(),
-        );
+        relay::report(self.reporter, call, level, "cancelled", message, Map::new());
     }
 
     /// Asks the store which of `calls` may start, unless the last question is still open.
@@ -236,6 +247,7 @@ impl<'a> Children<'a> {
         let spawn = || {
             let mut command =
                 (loaded.settings).child("late", self.global, self.global.log_format)?;
+            command.args((self.mode == Mode::Foreground).then_some("--foreground"));
             let jobs = calls.iter().filter_map(|it| loaded.crontab.job(&it.name));
             late::prepare(&mut command, jobs);
             command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()
@@ -306,7 +318,12 @@ impl<'a> Children<'a> {
                         .retain(|it| !it.occurrence.is_past_deadline(time::now()));
                     self.ended.push(call);
                 }
-                Child::Probe => {}
+                Child::Probe(stdout) => {
+                    let memory = stdout.and_then(|it| io::read_to_string(it).ok());
+                    if let Some(memory) = memory.filter(|it| !it.is_empty()) {
+                        self.memory = Some((memory, loaded));
+                    }
+                }
                 Child::Late(calls, stdout) => {
                     let mut answers = Vec::new();
                     let _ = stdout.map(|mut it| it.read_to_end(&mut answers));
@@ -375,7 +392,7 @@ impl<'a> Children<'a> {
         }
         match link.and_then(|it| it.relay.as_ref()) {
             Some(relay) => relay.report(end),
-            None => end.report_failure(&call.name, self.reporter),
+            None => end.report_failure(call, self.reporter),
         }
     }
 
@@ -399,7 +416,7 @@ impl<'a> Children<'a> {
         }
         let input = hook::prepare(&mut command, script, call, exit)?;
         let style = (self.mode == Mode::Foreground).then_some(Style::Lines);
-        let (pid, relay) = self.spawn(command, &call.name, style)?;
+        let (pid, relay) = self.spawn(command, call, style)?;
         self.add(pid, Child::Hook(Hook::new(&call.name, relay)), loaded);
         Ok(Some(input))
     }
@@ -408,12 +425,12 @@ impl<'a> Children<'a> {
     fn spawn(
         &self,
         mut command: Command,
-        job: &str,
+        call: &Call,
         style: Option<Style>,
     ) -> io::Result<(Pid, Option<Relay>)> {
         command.envs(self.open_files.map(|it| (env::OPEN_FILES, it.to_string())));
         let relay = style
-            .map(|it| Relay::start(&mut command, job, it, self.reporter, self.pending.clone()));
+            .map(|it| Relay::start(&mut command, call, it, self.reporter, self.pending.clone()));
         let relay = relay.transpose()?;
         Ok((pid_of(&command.spawn()?), relay))
     }

@@ -22,6 +22,12 @@ pub(super) fn prepare<'a>(command: &mut Command, jobs: impl Iterator<Item = &'a 
     command.args(jobs.map(|it| serde_json::json!(it.arguments).to_string()));
 }
 
+/// One of the arguments that [`prepare`] has added.
+pub(super) fn parse(job: &str, options: &mut Options) -> Result<(Run, Cron), Problem> {
+    let arguments: Vec<String> = serde_json::from_str(job).unwrap_or_default();
+    options.parse(&arguments)
+}
+
 /// Whether the store would let the `occurrence` of `run` start late, once nothing blocks it.
 pub(super) async fn may_follow(
     run: &Run,
@@ -33,7 +39,7 @@ pub(super) async fn may_follow(
     let retries = run.schedule.retry_failed;
     let job = client.lock(&run.name).cron(cron).with_retry_failed(retries);
     let record = client.job(&run.name).await?;
-    let is_unconfirmed = Some(occurrence) < record.and_then(|it| it.unconfirmed_before);
+    let is_unconfirmed = Some(occurrence) < record.and_then(|it| it.lost_before);
     Ok((retries || !is_unconfirmed) && job.is_due().await?)
 }
 
@@ -48,8 +54,7 @@ pub(super) async fn run(
         let mut options = Options::new();
         let mut questions = Vec::new();
         for job in jobs {
-            let arguments: Vec<String> = serde_json::from_str(job).unwrap_or_default();
-            let (run, cron) = options.parse(&arguments)?;
+            let (run, cron) = parse(job, &mut options)?;
             let job = client.lock(&run.name).cron(cron);
             let job = job.with_retry_failed(run.schedule.retry_failed);
             questions.push(async move { job.is_due().await });

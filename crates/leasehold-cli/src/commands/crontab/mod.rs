@@ -2,17 +2,19 @@
 //!
 //! The [`runner`] is a clock without stored state or a connection. For each job that is due it
 //! starts a [`call`], which is `leasehold run --cron`, so the library alone decides who runs. To find
-//! the occurrences that may still start [`late`], it starts one process that asks the store.
+//! the occurrences that may still start [`late`], it starts one process that asks the store, and
+//! another is the [`probe`].
 
 pub(crate) use self::{
     exec::{EXEC, exec},
     monitor::{CrontabJob, CrontabJobs},
     notice::{Notice, Notifier},
+    pipelines::hides_failure,
 };
 use crate::{
     cli::{Crontab, CrontabAction, CrontabChild, Global},
     exit::{Exit, Problem},
-    output::Reporter,
+    output::{self, Reporter},
 };
 
 mod advice;
@@ -62,7 +64,10 @@ pub(super) async fn run_child(
 ) -> Result<Exit, Problem> {
     match args {
         CrontabChild::Call(args) => call::run(*args, global, reporter).await,
-        CrontabChild::Late { jobs } => late::run(&jobs, global, reporter).await,
+        CrontabChild::Late { foreground, jobs } => {
+            foreground.then(output::keep_log);
+            late::run(&jobs, global, reporter).await
+        }
         CrontabChild::Probe(args) => probe::run(&args, global, reporter).await,
     }
 }

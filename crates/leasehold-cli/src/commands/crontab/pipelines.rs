@@ -24,7 +24,7 @@ const UNRELIABLE: [&str; 14] = [
 ];
 
 /// Whether a command can fail unnoticed in a pipeline of `command`, or of a script in its `-c`.
-pub(super) fn hides_failure(command: &str) -> bool {
+pub(crate) fn hides_failure(command: &str) -> bool {
     let command = without_comment(command);
     // The option does not reach a shell that the command starts.
     let rest = command.strip_prefix(PIPEFAIL);

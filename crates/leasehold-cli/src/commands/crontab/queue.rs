@@ -13,6 +13,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const SPREAD: Duration = Duration::from_secs(5);
 
 /// A call of the job `name`.
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) name: String,
     pub(super) occurrence: Occurrence,

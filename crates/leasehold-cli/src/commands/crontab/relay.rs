@@ -16,14 +16,14 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::Sender;
 
-use super::exec::EXEC;
+use super::{exec::EXEC, queue::Call};
 use crate::{
     commands::show::millis,
     duration,
     exit::Exit,
     os,
-    output::{Level, Reporter, Stream, word},
-    time::{CLOCK, Instant},
+    output::{self, Level, Reporter, Stream, word},
+    time::{CLOCK, Instant, Wall},
 };
 
 /// A longer line is split. It is also what a pipe holds, so one read empties that.
@@ -63,12 +63,12 @@ pub(super) struct Relay {
 
 impl End {
     /// Names the job after its output, where there is no log.
-    pub(super) fn report_failure(&self, job: &str, reporter: &Reporter) {
+    pub(super) fn report_failure(&self, call: &Call, reporter: &Reporter) {
         if self.exit != Exit::YES && !self.is_throttled {
             let status = self.exit.get();
             let facts = Map::from_iter([("status".into(), json!(status))]);
-            let message = format!("failed (status {status})");
-            report(reporter, job, Level::Error, "failed", &message, facts);
+            let message = format!("failed ({})", Exit::describe(status.into()));
+            report(reporter, call, Level::Error, "failed", &message, facts);
         }
     }
 }
@@ -77,7 +77,7 @@ impl Relay {
     /// Takes over the output of `command`. `pending` is dropped when the child's end is logged.
     pub(super) fn start(
         command: &mut Command,
-        job: &str,
+        call: &Call,
         style: Style,
         reporter: &Reporter,
         pending: Sender<()>,
@@ -85,7 +85,7 @@ impl Relay {
         let [stdout, stderr, running] = [io::pipe()?, io::pipe()?, io::pipe()?];
         command.stdout(stdout.1).stderr(stderr.1);
         let log = Log {
-            job: job.into(),
+            call: call.clone(),
             style,
             reporter: reporter.clone(),
             started: None,
@@ -109,7 +109,7 @@ impl Relay {
 }
 
 struct Log {
-    job: String,
+    call: Call,
     style: Style,
     reporter: Reporter,
     started: Option<Instant>,
@@ -167,7 +167,7 @@ impl Log {
         }
         if self.style == Style::Raw {
             self.read_ready();
-            end.report_failure(&self.job, &self.reporter);
+            end.report_failure(&self.call, &self.reporter);
         } else {
             self.report_end(end.exit, end.took);
         }
@@ -220,7 +220,8 @@ impl Log {
             // Not within a UTF-8 character.
             let is_full = line.len() >= MAX_LINE + if byte & 0xc0 == 0x80 { 3 } else { 0 };
             if byte == b'\n' || is_full {
-                self.reporter.relay(&self.job, Self::STREAMS[index], line);
+                self.reporter
+                    .relay(&self.call.name, Self::STREAMS[index], line);
                 line.clear();
             }
             line.extend((byte != b'\n').then_some(byte));
@@ -230,7 +231,8 @@ impl Log {
     fn flush(&mut self, index: usize) {
         let line = std::mem::take(&mut self.partial[index]);
         if !line.is_empty() {
-            self.reporter.relay(&self.job, Self::STREAMS[index], &line);
+            self.reporter
+                .relay(&self.call.name, Self::STREAMS[index], &line);
         }
     }
 
@@ -242,7 +244,7 @@ impl Log {
                 self.report(
                     Level::Error,
                     "unstarted",
-                    &format!("not started (status {status})"),
+                    &format!("not started ({})", Exit::describe(status.into())),
                     facts,
                 );
             }
@@ -258,26 +260,35 @@ impl Log {
                 facts,
             );
         } else {
-            let message = format!("failed (status {status}) after {took}");
+            let message = format!("failed ({}) after {took}", Exit::describe(status.into()));
             self.report(Level::Error, "failed", &message, facts);
         }
     }
 
     fn report(&self, level: Level, event: &str, message: &str, facts: Map<String, Value>) {
-        report(&self.reporter, &self.job, level, event, message, facts);
+        report(&self.reporter, &self.call, level, event, message, facts);
         self.reporter.flush();
     }
 }
 
-/// Logs an `event` of `job`.
+/// Logs an `event` of `call`.
 pub(super) fn report(
     reporter: &Reporter,
-    job: &str,
+    call: &Call,
     level: Level,
     event: &str,
     message: &str,
     mut facts: Map<String, Value>,
 ) {
-    facts.extend([("job".into(), json!(job)), ("event".into(), json!(event))]);
-    reporter.say_with(level, &format!("{}: {message}", word(job)), facts);
+    let (job, occurrence) = (&call.name, Wall::from(call.occurrence.at));
+    facts.extend([
+        ("job".into(), json!(job)),
+        ("event".into(), json!(event)),
+        ("occurrence".into(), json!(occurrence.to_string())),
+    ]);
+    let mut message = format!("{}: {message}", word(job));
+    if output::is_log() {
+        message += &format!(" (due {})", occurrence.to_seconds());
+    }
+    reporter.say_with(level, &message, facts);
 }

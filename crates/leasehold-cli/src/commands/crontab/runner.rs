@@ -26,7 +26,7 @@ use super::{
 use crate::{
     cli::{CrontabRun, Global},
     exit::{Exit, Problem},
-    output::{Level, Reporter, escape, word},
+    output::{self, Level, Reporter, escape, word},
     signals::{CANCEL, Signals},
     store::Store,
     time::{self, CLOCK},
@@ -50,6 +50,9 @@ pub(super) async fn run(
         None if args.once => Mode::Once,
         None => Mode::Foreground,
     };
+    if mode == Mode::Foreground {
+        output::keep_log();
+    }
     let (pending, mut logged) = mpsc::channel(1);
     let children = Children::new(mode, pending, global, reporter);
     let mut runner = Runner::new(&args.file, mode, children, global, reporter)?;
@@ -105,7 +108,7 @@ impl<'a> Runner<'a> {
             file::require_regular(path)?;
         }
         let (text, modified) = file::read(path)?;
-        let loaded = load(&text, global)?;
+        let loaded = load(&text, modified, global)?;
         // Each call reads it.
         global
             .password_file
@@ -137,7 +140,7 @@ impl<'a> Runner<'a> {
         // Under cron, a probe in every minute would cost a connection each time.
         let is_due = mode == Mode::Once && should_report_errors(modified, time::now());
         if mode == Mode::Foreground || is_due {
-            runner.children.probe(&runner.loaded, modified);
+            runner.children.probe(&runner.loaded, false);
         }
         Ok(runner)
     }
@@ -194,8 +197,8 @@ impl<'a> Runner<'a> {
         }
         self.seen = seen;
         let is_logged = self.mode == Mode::Foreground;
-        match read.and_then(|(text, modified)| Ok((load(&text, self.global)?, modified))) {
-            Ok((loaded, modified)) => {
+        match read.and_then(|(text, modified)| load(&text, modified, self.global)) {
+            Ok(loaded) => {
                 if !loaded.settings.has_store_of(&self.loaded.settings) {
                     self.cancel_queued();
                 }
@@ -203,7 +206,7 @@ impl<'a> Runner<'a> {
                 self.children.cancel_outdated(&self.loaded);
                 if is_logged {
                     self.report_load();
-                    self.children.probe(&self.loaded, modified);
+                    self.children.probe(&self.loaded, false);
                 }
             }
             Err(mut problem) => {
@@ -252,6 +255,11 @@ impl<'a> Runner<'a> {
                 }),
                 _ => {}
             }
+        }
+        // An idle runner leaves the store alone for an hour.
+        let is_active = !due.is_empty() || !late.is_empty() || self.minute.is_multiple_of(60);
+        if self.mode == Mode::Foreground && is_active {
+            self.children.probe(&self.loaded, true);
         }
         self.queue.add(due, (CLOCK.now(), now));
         self.children.ask(late, &self.loaded);
@@ -316,13 +324,17 @@ impl<'a> Runner<'a> {
     }
 }
 
-fn load(text: &[u8], global: &Global) -> Result<Arc<Loaded>, Problem> {
+fn load(text: &[u8], modified: SystemTime, global: &Global) -> Result<Arc<Loaded>, Problem> {
     let crontab = Crontab::parse(text)?;
     let settings = Settings::of(&crontab, global)?;
     settings.require_store()?;
     settings.require_password()?;
     settings.require_user()?;
-    Ok(Arc::new(Loaded { crontab, settings }))
+    Ok(Arc::new(Loaded {
+        crontab,
+        settings,
+        modified,
+    }))
 }
 
 /// Cron mails what `--once` prints: in the first call after a change, and then every hour.

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Holder, JobPause, JobRecord, Status};
+use leasehold::{Holder, JobAbsence, JobPause, JobRecord, Status};
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
@@ -52,6 +52,7 @@ struct Known {
     paused_without_record: Vec<(String, JobPause)>,
     damaged: Vec<String>,
     gone: Gone,
+    absent_jobs: Vec<(String, JobAbsence)>,
     jobs_denied: bool,
     /// Why the store does not answer.
     trouble: Option<String>,
@@ -76,6 +77,7 @@ impl Board {
                 paused_without_record: Vec::new(),
                 damaged: Vec::new(),
                 gone: Gone::default(),
+                absent_jobs: Vec::new(),
                 jobs_denied: false,
                 trouble: Some("waiting for the first poll".into()),
                 slow: None,
@@ -104,6 +106,7 @@ impl Board {
         known.jobs_denied = look.jobs_denied.is_some();
         known.paused_without_record = look.paused_without_record;
         known.damaged = look.damaged;
+        known.absent_jobs = look.absent_jobs;
         look.locks.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let old_locks = std::mem::replace(&mut known.locks, look.locks);
         let old_jobs = std::mem::replace(&mut known.jobs, look.jobs);
@@ -196,6 +199,7 @@ impl Board {
         known.dated(jobs::object(
             &known.jobs,
             &known.paused_without_record,
+            &known.absent_jobs,
             &known.damaged,
         ))
     }
@@ -209,6 +213,7 @@ impl Board {
         let mut table = tables::jobs(
             &known.jobs,
             &known.paused_without_record,
+            &known.absent_jobs,
             &known.damaged,
             gone,
         );
@@ -227,7 +232,12 @@ impl Board {
         let answers = known.trouble.is_none();
         let mut text = known.metrics.text(&known.locks, &known.jobs, answers);
         if answers {
-            text += &jobs::metrics(&known.jobs, &known.paused_without_record, known.jobs_denied);
+            text += &jobs::metrics(
+                &known.jobs,
+                &known.paused_without_record,
+                &known.absent_jobs,
+                known.jobs_denied,
+            );
         }
         text
     }

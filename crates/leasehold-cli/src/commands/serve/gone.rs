@@ -8,7 +8,7 @@ use leasehold::JobRecord;
 use super::jobs::MAX_JOBS;
 use crate::{records, time::Wall};
 
-/// As long as the alert `LeaseholdJobMissing` lasts. A poll cannot tell a loss from `jobs --forget`.
+/// As long as the alert `LeaseholdJobMissing` lasts.
 const REMEMBERED_FOR: Duration = Duration::from_hours(24);
 
 /// The last state of each such record, by name, and when it was found to be gone.

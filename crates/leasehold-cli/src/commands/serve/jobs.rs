@@ -5,7 +5,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use leasehold::{JobOutcome, JobPause, JobRecord};
+use leasehold::{JobAbsence, JobOutcome, JobPause, JobRecord};
 use serde_json::{Value, json};
 
 use super::metrics::gauge;
@@ -104,12 +104,14 @@ const GAUGES: [Gauge; 15] = [
 pub(super) fn object(
     jobs: &[JobRecord],
     paused_without_record: &[(String, JobPause)],
+    absent: &[(String, JobAbsence)],
     damaged: &[String],
 ) -> Value {
     let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
     let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).map(|it| &it.name);
     let unhealthy = unhealthy.chain(unconfirmed(paused_without_record));
-    let unhealthy = BTreeSet::from_iter(unhealthy.chain(damaged)).len();
+    let lost = absent.iter().filter(|it| is_lost(&it.1)).map(|it| &it.0);
+    let unhealthy = BTreeSet::from_iter(unhealthy.chain(lost).chain(damaged)).len();
     json!({
         "version": 1,
         "omitted": jobs.len() - shown.len(),
@@ -123,6 +125,7 @@ pub(super) fn object(
 pub(super) fn metrics(
     jobs: &[JobRecord],
     paused_without_record: &[(String, JobPause)],
+    absent: &[(String, JobAbsence)],
     is_denied: bool,
 ) -> String {
     let help = "Whether the store denies access to the job records";
@@ -139,18 +142,38 @@ pub(super) fn metrics(
         "Jobs beyond the limit, without metrics",
         omitted,
     );
+    let absent_if = |has_reason: fn(&JobAbsence) -> bool| {
+        let jobs = absent.iter().filter(move |it| has_reason(&it.1));
+        jobs.map(|it| &it.0).take(MAX_JOBS)
+    };
     for (name, help, value) in GAUGES {
         let series = shown
             .iter()
             .filter_map(|job| Some((format!("{{{}}}", label(job)), value(job)?)));
-        text += &gauge(name, help, series);
+        let overdue = absent_if(|it| *it == JobAbsence::Overdue).filter(|_| name == "job_overdue");
+        let overdue = overdue.map(|it| (format!("{{name={}}}", quote(it)), 1.0));
+        text += &gauge(name, help, series.chain(overdue));
     }
     let recorded = shown.iter().map(|it| (&it.name, it.is_unconfirmed()));
-    let unrecorded = unconfirmed(paused_without_record).take(MAX_JOBS);
+    let unrecorded = BTreeSet::from_iter(
+        unconfirmed(paused_without_record)
+            .chain(absent_if(|it| matches!(it, JobAbsence::Unconfirmed(_)))),
+    );
+    let unrecorded = unrecorded.into_iter().take(MAX_JOBS);
     let verdicts = recorded.chain(unrecorded.map(|it| (it, true)));
     text += &gauge(
         "job_unconfirmed",
         "Whether the store may have lost a run or a resume in a crash or a failover",
+        verdicts.map(|(name, it)| (format!("{{name={}}}", quote(name)), u8::from(it))),
+    );
+    let recorded = shown.iter().map(|it| (&it.name, it.acknowledged.is_some()));
+    let verdicts = recorded.chain(
+        absent_if(|it| matches!(it, JobAbsence::Acknowledged(_) | JobAbsence::Forgotten))
+            .map(|it| (it, true)),
+    );
+    text += &gauge(
+        "job_acknowledged",
+        "Whether an operator has acknowledged a problem, or has deleted the record",
         verdicts.map(|(name, it)| (format!("{{name={}}}", quote(name)), u8::from(it))),
     );
     let pauses = shown.iter().filter_map(|job| {
@@ -174,6 +197,11 @@ pub(super) fn metrics(
         "1 for the outcome of the last run",
         outcomes,
     )
+}
+
+/// Whether a job that has no record for this `reason` fails the check.
+pub(super) const fn is_lost(reason: &JobAbsence) -> bool {
+    matches!(reason, JobAbsence::Unconfirmed(_) | JobAbsence::Overdue)
 }
 
 /// The names of those `paused` jobs whose resume may be lost.

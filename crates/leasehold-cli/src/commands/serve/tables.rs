@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use leasehold::{JobHistoryEntry, JobOutcome, JobPause, JobRecord, JobRun};
+use leasehold::{JobAbsence, JobHistoryEntry, JobOutcome, JobPause, JobRecord, JobRun};
 use serde_json::{Value, json};
 
-use super::jobs::MAX_JOBS;
+use super::jobs::{MAX_JOBS, is_lost};
 use crate::{
     commands::{history, jobs},
     output::word,
@@ -34,6 +34,7 @@ const DETAILS: [&str; 2] = ["PID", "FENCING TOKEN"];
 struct Job<'a> {
     record: Option<&'a JobRecord>,
     pause: Option<&'a JobPause>,
+    absence: Option<&'a JobAbsence>,
     gone: Option<&'a (JobRecord, Wall)>,
     is_damaged: bool,
 }
@@ -42,6 +43,7 @@ struct Job<'a> {
 pub(super) fn jobs<'a>(
     records: &'a [JobRecord],
     paused_without_record: &'a [(String, JobPause)],
+    absent: &'a [(String, JobAbsence)],
     damaged: &'a [String],
     gone: impl Iterator<Item = &'a (JobRecord, Wall)>,
 ) -> Value {
@@ -60,6 +62,12 @@ pub(super) fn jobs<'a>(
         let job = all.entry(&gone.0.name).or_default();
         job.gone = Some(gone).filter(|_| !job.is_damaged);
     }
+    for (name, absence) in absent {
+        let job = all.entry(name).or_default();
+        job.absence = Some(absence);
+        job.gone = job.gone.filter(|_| is_lost(absence));
+    }
+    all.retain(|_, job| job.absence != Some(&JobAbsence::Forgotten) || job.pause.is_some());
     let mut all = Vec::from_iter(all);
     all.sort_by_key(|(_, job)| (job.is_healthy(), job.pause.is_none()));
     let count = |test: fn(&Job<'_>) -> bool| all.iter().filter(|it| test(&it.1)).count();
@@ -104,6 +112,7 @@ impl Job<'_> {
         let is_confirmed = self.pause.is_none_or(|it| !it.unconfirmed);
         !self.is_damaged
             && self.gone.is_none()
+            && !self.absence.is_some_and(is_lost)
             && self.record.map_or(is_confirmed, JobRecord::is_healthy)
     }
 
@@ -112,7 +121,10 @@ impl Job<'_> {
         let mut lines = self.record.map(records::text).unwrap_or_default();
         let due = self.record.map(|it| Wall::from(it.due_at).to_seconds());
         lines.extend(due.map(|it| format!("due at: {it}\n")));
-        lines.extend(self.pause.map(records::pause_line));
+        lines.extend(self.pause.map(|it| records::pause_line(name, it)));
+        if let Some(&JobAbsence::Unconfirmed(miss)) = self.absence {
+            lines += &format!("unconfirmed: {}\n", records::unconfirmed_miss(name, miss));
+        }
         if self.is_damaged {
             lines += &format!("damaged: {}\n", jobs::repair(name));
         }
@@ -124,7 +136,7 @@ impl Job<'_> {
         let (cells, notes) = match self.record.filter(|_| !self.is_damaged) {
             Some(record) => cells_and_notes(record),
             None => (
-                vec![json!({ "text": self.absence() })],
+                vec![json!({ "text": self.state_without_record() })],
                 lines().map(Into::into).collect(),
             ),
         };
@@ -142,11 +154,12 @@ impl Job<'_> {
         })
     }
 
-    const fn absence(&self) -> &'static str {
-        match (self.is_damaged, self.gone) {
-            (true, _) => "the record cannot be read",
-            (false, Some(_)) => "the record is gone",
-            (false, None) => "no record",
+    fn state_without_record(&self) -> String {
+        match (self.is_damaged, self.absence, self.gone) {
+            (true, ..) => "the record cannot be read".into(),
+            (_, Some(reason), _) => records::absence(reason),
+            (_, _, Some(_)) => "the record is gone".into(),
+            _ => "no record".into(),
         }
     }
 }

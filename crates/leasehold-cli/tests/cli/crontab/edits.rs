@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 
-use super::{command, due_now, job, write};
+use super::{ask, command, daily, due_now, job, seconds, write};
 use crate::kit::{Running, Store, wait_until};
 
 #[test]
@@ -52,4 +52,23 @@ fn a_waiting_call_is_cancelled_with_its_line_and_replaced_after_a_change() {
         assert_eq!((said.code(), &*output), (0, &expected[..]), "{said:?}");
         assert_eq!(said.stderr.matches("using file:").count(), 7, "{said:?}");
     }
+}
+
+#[test]
+fn a_line_that_the_runner_has_moved_is_due_only_at_its_new_time() {
+    let store = &Store::new();
+    let in_hours = |hours: u64| daily(seconds() / 60 + hours * 60);
+    let [old, new] = [2, 5].map(in_hours);
+    write(store, &job("a", &old, "true"));
+    assert_eq!(ask(store, "crontab run --now a").code(), 0);
+    let _runner = Running::start(&mut command(store, "crontab run"));
+    write(store, &job("a", &new, "true"));
+    let record = || store.ask(["jobs", "a", "--json"]).json()["jobs"][0].clone();
+    wait_until("it is loaded", || record()["cron"] == format!("{new} UTC"));
+    let next = store
+        .ask(["schedule", &new, "--timezone=UTC", "-n1"])
+        .stdout;
+    let due = record()["due_at"].as_str().unwrap().replace(".000", "");
+    assert!(next.contains(&due), "{due} {next}");
+    assert_eq!(record()["last_run"]["outcome"], "succeeded");
 }

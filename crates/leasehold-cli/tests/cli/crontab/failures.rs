@@ -24,7 +24,7 @@ fn the_mail_names_a_job_that_fails_without_output_or_dies_of_its_own_alarm() {
     let mut mail = Vec::from_iter(said.stderr.lines());
     mail.sort_unstable();
     let expected = [
-        "error: alarm: failed (status 142)",
+        "error: alarm: failed (status 142, SIGALRM)",
         "error: silent: failed (status 1)",
     ];
     assert_eq!((said.code(), &*mail), (1, &expected[..]));

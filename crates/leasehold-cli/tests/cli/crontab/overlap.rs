@@ -167,5 +167,8 @@ fn an_occurrence_that_a_restart_has_left_unconfirmed_gets_no_advice_about_overla
     let options = ["--cron", &schedule, "--timezone=UTC", "-c", "true"];
     let said = Store::at(&server.url()).ask(["run", "job"].into_iter().chain(options));
     assert_eq!(said.code(), 124, "{said:?}");
-    assert!(said.stderr.ends_with("run it with --now\n"), "{said:?}");
+    assert!(
+        said.stderr.ends_with("leasehold jobs --ack job\n"),
+        "{said:?}"
+    );
 }

@@ -415,7 +415,10 @@ on_deployments! {
         let read = |cli: &Path| {
             let mut jobs = Command::new(cli);
             let said = finish(jobs.args(["jobs", "new", "--json", "--url", &store.url()]));
-            said.json()["jobs"][0]["last_run"].take()
+            let mut run = said.json()["jobs"][0]["last_run"].take();
+            // The previous release lacks this field.
+            run.as_object_mut().unwrap().remove("unconfirmed");
+            run
         };
         let before = read(Path::new(CURRENT));
         assert_eq!(change(store, "--pause --for 30d")[0], 0);

@@ -5,7 +5,7 @@ use std::{fs, thread, time::Duration};
 use leasehold_testkit::servers::RedisServer;
 use nix::sys::signal::Signal;
 
-use super::{ask, command, daily, due_now, job, late::add_history, seconds, write};
+use super::{ask, command, daily, due_now, job, late::add_history, seconds, without_times, write};
 use crate::kit::{Running, Said, Store, wait_until};
 
 const HOOK: &str = "LEASEHOLD_ON_FAILURE=echo $LEASEHOLD_NAME $LEASEHOLD_STATUS >> reports\n";
@@ -106,7 +106,10 @@ fn after_a_restart_each_host_reports_a_lost_occurrence_but_none_that_was_run_or_
     wait_until("both hosts report", || reports(store).lines().count() >= 2);
     let [first, second] = hosts.map(stop);
     assert_eq!(reports(store), "lost 124\nlost 124\n");
-    assert_eq!(first.stdout + &second.stdout, "freed: ran\n");
+    assert_eq!(
+        without_times(&(first.stdout + &second.stdout)),
+        "freed: ran\n"
+    );
     assert!(first.stderr.contains("lost: not started (status 124)"));
 }
 

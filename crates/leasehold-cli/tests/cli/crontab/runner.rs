@@ -10,7 +10,7 @@ use leasehold_testkit::{
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::{FILE, ask, command, due_now, job, write};
+use super::{FILE, ask, command, due_now, job, without_times, write};
 use crate::{
     kit::{Marker, Running, Said, Store, finish, wait_until},
     terminal::Terminal,
@@ -216,12 +216,13 @@ fn term_to_process_1_cancels_a_waiting_call_and_lets_a_running_job_finish() {
     store.let_end();
     let said = runner.end();
     assert_eq!(
-        (said.code(), &*said.stdout),
+        (said.code(), &*without_times(&said.stdout)),
         (0, "runs: finished\n"),
         "{said:?}"
     );
     assert!(said.stderr.contains("runs: succeeded"), "{said:?}");
-    let waits = Vec::from_iter(said.stderr.lines().filter(|it| it.contains("waits")));
+    let log = without_times(&said.stderr);
+    let waits = Vec::from_iter(log.lines().filter(|it| it.contains("waits")));
     assert_eq!(
         waits,
         ["note: waits: cancelled before its start, because the runner is stopping"]
@@ -248,7 +249,12 @@ fn a_second_signal_terminates_the_jobs_and_a_killed_runner_leaves_them_under_the
             wait_until("it stops", || runner.stderr().contains("stopping when"));
             assert_eq!(marker.alive(), 2);
             runner.signal(Signal::SIGTERM);
-            assert!(runner.end().stderr.contains("a: failed (status 143)"));
+            assert!(
+                runner
+                    .end()
+                    .stderr
+                    .contains("a: failed (status 143, SIGTERM)")
+            );
         }
         marker.wait_alive(0);
     }

@@ -221,3 +221,33 @@ fn records_that_serve_may_not_read_raise_an_alert() {
     assert!(metrics.contains("\nleasehold_store_locks_held 1\n"));
     assert_alerts(&metrics, &["JobsUnmonitored"]);
 }
+
+#[test]
+#[ignore = "deep: needs promtool"]
+fn a_record_that_was_deleted_on_purpose_is_not_missing() {
+    let store = &Store::new();
+    for name in ["retired", "other"] {
+        store.ask(["run", name, "--once-per", "1h", "--", "true"]);
+    }
+    let scrape = || Page::start(store, &[]).get("/metrics").text;
+    let before = scrape();
+    assert_eq!(store.ask(["jobs", "--forget", "retired"]).code(), 0);
+    let after = scrape();
+    let without_note = after.replace("leasehold_job_acknowledged", "#");
+    for (after, expected) in [(&after, &[][..]), (&without_note, &["JobMissing"])] {
+        let value = |metrics: &str, name: &str| {
+            let line = metrics
+                .lines()
+                .find_map(|it| it.strip_prefix(name)?.strip_prefix(' '));
+            line.map(String::from)
+        };
+        let samples = before.lines().filter(|it| !it.starts_with('#'));
+        let series = samples
+            .map(|it| it.rsplit_once(' ').unwrap())
+            .map(|(name, first)| {
+                let later = value(after, name).map_or("stale".into(), |it| format!("{it}+0x9"));
+                json!({ "series": name, "values": format!("{first} {later}") })
+            });
+        assert_firing(&series.collect(), expected);
+    }
+}

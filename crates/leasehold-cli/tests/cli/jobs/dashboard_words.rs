@@ -150,8 +150,10 @@ fn records_that_the_store_has_lost_are_shown_until_they_return_or_are_dismissed(
     wait_for_text(browser, "job-sums", "^1 healthy$");
     browser.reload();
     wait_for_text(browser, "job-sums", "^1 healthy$");
-    ask(store, "jobs --forget job");
-    wait_for_text(browser, "gone", "One job’s record is gone.*--forget");
+    ask(store, "run retired --once-per 1d -- false");
+    wait_for_text(browser, "job-sums", "^1 of 2 unhealthy$");
+    ask(store, "jobs --forget retired");
+    wait_for_text(browser, "job-sums", "^1 healthy$");
 }
 
 #[test]

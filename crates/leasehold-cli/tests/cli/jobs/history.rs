@@ -32,7 +32,10 @@ pub(super) fn miss_and_fail(store: &Store) -> SystemTime {
         "exit 3",
     ];
     let said = store.ask(run);
-    assert_eq!((said.code(), &*said.stderr), (3, ""));
+    assert!(
+        said.code() == 3 && said.stderr.ends_with("--retry-failed\n"),
+        "{said:?}"
+    );
     UNIX_EPOCH + due
 }
 
@@ -63,9 +66,9 @@ fn the_history_shows_runs_and_misses_as_a_table_and_as_json() {
     let job = &ask(store, "jobs --history --json").json()["jobs"][0];
     let millis = |time: &str| time.replace('Z', ".000Z");
     let expected = [
-        json!({ "due_at": millis(&now), "run": job["last_run"], "miss": null }),
-        json!({ "due_at": millis(&first), "run": null, "miss": job["last_miss"] }),
-        json!({ "due_at": millis(&old), "run": job["last_success"], "miss": null }),
+        json!({ "due_at": millis(&now), "run": job["last_run"], "miss": null, "acknowledged": null }),
+        json!({ "due_at": millis(&first), "run": null, "miss": job["last_miss"], "acknowledged": null }),
+        json!({ "due_at": millis(&old), "run": job["last_success"], "miss": null, "acknowledged": null }),
     ];
     assert_eq!(job["history"], json!(expected));
     assert_eq!(super::record(store).get("history"), None);

@@ -76,3 +76,30 @@ fn share(store: &Store) {
         assert!(!listing.contains("leasehold-run"), "{listing}");
     }
 }
+
+on_deployments! {
+    #[ignore = "deep: needs the previous release"]
+    released_and_new_versions_share_a_record_with_an_acknowledgement: jobs => |kind| {
+        acknowledge(&Store::on(kind));
+    };
+}
+
+/// The previous release notes the acknowledged occurrences as missed, and keeps their note.
+fn acknowledge(store: &Store) {
+    let cron = crate::jobs::acks::overdue(store);
+    let (old, new) = (Cli::previous(), Cli::current());
+    assert_eq!(new.ask(store, "jobs --ack job").code(), 0);
+    let mut run = old.command(store, "run job --timezone UTC --cron");
+    assert_eq!(finish(run.args([&cron, "--", "false"])).code(), 1);
+    let said = new.ask(store, "jobs --ack job --json").json();
+    assert_eq!(
+        said["changed"][0]["misses"],
+        serde_json::json!([]),
+        "{said}"
+    );
+    let said = new.ask(store, "jobs --check --history job");
+    let rows = said.stdout.matches("; acknowledged by ").count();
+    assert_eq!((said.code(), rows), (0, 2), "{said:?}");
+    let said = old.ask(store, "jobs --history --json job").json();
+    assert_eq!(said["jobs"][0]["history"].as_array().unwrap().len(), 3);
+}

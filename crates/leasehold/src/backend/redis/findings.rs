@@ -24,7 +24,8 @@ const EVICTION: Check = Check::new(
 );
 const PERSISTENCE: Check = Check::new(
     "persistence",
-    "a restart forgets jobs, pauses, and the locks of holders that reconnect late",
+    "a restart skips the jobs that fall due during it, and a crash forgets recent runs, pauses, and \
+     the locks of holders that reconnect late",
     "set appendonly to yes",
 );
 const FSYNC: Check = Check::new(

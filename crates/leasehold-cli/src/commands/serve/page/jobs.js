@@ -57,7 +57,7 @@ function drawJobs() {
   by('job-view').hidden = !total;
   by('gone').hidden = !gone;
   set(by('gone').firstElementChild, `${gone === 1 ? 'One job’s record is' : `The records of ${gone} jobs are`} gone. ` +
-    'The store has lost data, unless somebody ran leasehold jobs --forget.');
+    'The store may have lost data.');
   by('jobs').closest('table').hidden = !matches.length;
   by('all-jobs').hidden = visible.length === matches.length;
   set(by('all-jobs'), `Show all ${matches.length} jobs`);

@@ -168,7 +168,7 @@ fn the_table_of_deploys_says_which_daily_runs_start_late() {
     let (store, due) = (&Store::at(&server.url()), &minutes_ago(2));
     add_history(server, store, "old", due);
     add_history(server, store, "paused", due);
-    add_history(server, store, "changed", &minutes_ago(3));
+    add_history(server, store, "changed", &minutes_ago(10));
     let lines = ["old", "paused", "new", "changed"];
     write(
         store,

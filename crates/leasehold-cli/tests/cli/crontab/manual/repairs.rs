@@ -157,17 +157,26 @@ fn the_steps_for_a_shorter_period_let_the_job_run_and_spare_a_running_one() {
 }
 
 #[test]
+fn an_acknowledgement_ends_the_alert_of_a_job_that_is_overdue_at_its_old_time() {
+    let store = &Store::new();
+    crate::jobs::acks::overdue(store);
+    assert_eq!(store.ask(["jobs", "--check", "job"]).code(), 1);
+    let advice = section(RULES, "Changing a schedule");
+    follow(
+        store,
+        &commands(&advice, "leasehold jobs")[0].replace("NAME", "job"),
+    );
+    assert_eq!(store.ask(["jobs", "--check", "job"]).code(), 0);
+}
+
+#[test]
 fn forgetting_a_changed_job_satisfies_the_check_of_its_crontab_but_not_that_of_its_name() {
     let store = &Store::new();
     let call = "leasehold run report --cron @hourly --timezone UTC --now -- false";
     assert_eq!(shell(store, call).end().code(), 1);
     write(store, &job("report", &minutes_ago(120), "true"));
     assert_eq!(ask(store, "jobs --check --crontab").code(), 1);
-    let advice = section(RULES, "Changing a schedule");
-    follow(
-        store,
-        &commands(&advice, "leasehold jobs")[0].replace("NAME", "report"),
-    );
+    follow(store, "leasehold jobs --forget report");
     assert_eq!(ask(store, "jobs --check --crontab").code(), 0);
     assert_eq!(store.ask(["jobs", "--check", "report"]).code(), 1);
 }

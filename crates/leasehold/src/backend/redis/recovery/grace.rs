@@ -106,7 +106,7 @@ impl Period {
             tracing::warn!(
                 parent: None,
                 "locks pause briefly on a new, restarted or promoted server, so that holders can \
-                 restore theirs; in tests, add ?grace=0 to the URL"
+                 restore theirs"
             );
         }
         Fault::InGrace(self.end)

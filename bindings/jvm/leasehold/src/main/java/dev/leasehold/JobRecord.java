@@ -11,7 +11,7 @@ import java.util.Optional;
  * @param period its period; for a cron job, the time from the last start to the next occurrence
  * @param healthy the verdict of {@code leasehold jobs --check}: neither failed, overdue, missed nor
  *     unconfirmed
- * @param failed whether the last run that is over did not succeed
+ * @param failed whether the last run that is over did not succeed, and is not acknowledged
  * @param overdue whether the next run is later than its allowance
  * @param missed whether a run has noticed missed occurrences in the last 15 minutes
  * @param unconfirmed whether the store may have lost a run or a resume, in a crash or a failover;
