@@ -11,6 +11,9 @@ use leasehold_tests::{
 
 use super::seeds;
 
+mod overdue;
+mod scene;
+
 /// The deep tier divides its additional schedules among the three shipped profiles.
 fn passes(profile: Profile) {
     let store = Register(profile);

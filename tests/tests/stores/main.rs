@@ -20,6 +20,7 @@ mod kubernetes;
 mod listing;
 mod managed;
 mod mysql;
+mod overdue;
 mod pki;
 mod postgres;
 mod prefixes;

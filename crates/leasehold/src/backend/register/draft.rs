@@ -11,12 +11,14 @@ use leasehold_core::{
 
 use super::{
     interface::{Change, Found, Register},
-    rollback::stale_token,
+    rollback::{keep_passed_over, stale_token},
     store::Shared,
     wire,
 };
 use crate::backend::{
-    Attempt, CallContext, Failure, Grant, Name, Request, common::wire::Notification, hedge,
+    Attempt, CallContext, Failure, Grant, Name, Request,
+    common::{warnings::is_reserved, wire::Notification},
+    hedge,
 };
 
 /// A draft as the register takes it.
@@ -158,7 +160,12 @@ impl<R: Register> Shared<R> {
         })
     }
 
-    pub(super) fn encode(&self, name: &Name, next: Draft<R::Version>) -> Encoded<R::Version> {
+    /// Completes a draft that was made above [`base`](Self::base), for its write.
+    pub(super) fn encode(&self, name: &Name, mut next: Draft<R::Version>) -> Encoded<R::Version> {
+        // In a job's record, `kept` says that the run has ended. No fence sees the tokens of such names.
+        if self.properties.keeps_free_values && !is_reserved(name.as_str()) {
+            keep_passed_over(&mut next);
+        }
         Encoded {
             key: self.key(name),
             text: wire::to_text(&next.value),

@@ -12,8 +12,8 @@ use std::{
 
 use leasehold_core::{
     Instant, Mode, Name, Owner,
-    entry::Member,
-    register::{Age, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
+    entry::{Entry, Member},
+    register::{Age, Draft, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
 };
 
 use crate::sync::Mutex;
@@ -215,7 +215,7 @@ pub(crate) fn evict(value: &mut Value, is_selected: fn(&Member) -> bool) {
 }
 
 /// The newest token that may come from a backup, so that nobody should inherit it: all who have it
-/// seem expired by the wall clocks, or [`evict`] has marked it.
+/// seem expired by the wall clocks, or [`evict`] or [`keep_passed_over`] has marked it.
 ///
 /// It counts even behind a newer token, because that one's holder may leave in the same write.
 pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
@@ -232,4 +232,20 @@ pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
     let is_stale = |it: &&Member| !in_use.contains(&it.token) || it.kept && is_marked(it);
     let stale = entry.members.iter().filter(is_stale);
     stale.map(|it| it.token.get()).max()
+}
+
+/// If `draft` has drawn a new token beside members with a [`stale_token`], stores those as `kept` and
+/// marks them. Otherwise a late renewal would make their token current again, and once the new
+/// holder has left, the next one would inherit it.
+///
+/// They keep their mode and their expiry, because the wall clocks may have jumped while they work.
+pub(super) fn keep_passed_over<V>(draft: &mut Draft<V>) {
+    let newest = |entry: &Entry| entry.members.iter().map(|it| it.token).max();
+    let drawn = newest(&draft.entry).filter(|it| Some(*it) > newest(&draft.before));
+    let Value { entry, stamps, .. } = &mut draft.value;
+    let members = entry.members.iter_mut().chain(&mut draft.entry.members);
+    for it in members.filter(|it| Some(it.token) < drawn) {
+        (it.kept, it.note) = (true, None);
+        stamps.entry(it.owner.clone()).or_default().seemed_over = true;
+    }
 }

@@ -1,5 +1,6 @@
 //! Values that another program deletes or restores, and values that fill up, in virtual time.
 
+use leasehold_core::HolderKind;
 use tokio::time::advance;
 
 use super::*;
@@ -163,6 +164,27 @@ async fn a_reader_inherits_no_token_from_an_old_backup() {
     let token = try_lock(&first, 2, Mode::Read).await.unwrap().token;
     assert!(token > restored.token);
     assert_eq!(try_lock(&second, 3, Mode::Read).await.unwrap().token, token);
+}
+
+/// A job's record that is not `kept` stands for a run that has not ended.
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_is_passed_over_is_kept_unless_it_belongs_to_a_job() {
+    for (name, expected) in [
+        ("x", HolderKind::Kept),
+        ("leasehold-job.x", HolderKind::Held),
+        ("leasehold-run.x", HolderKind::Held),
+    ] {
+        let (_, [old, new, _]) = machines(Some(TTL * 2));
+        let name = Name::new(name).unwrap();
+        for (number, store) in [(1, &old), (2, &new)] {
+            advance(TTL * 2).await;
+            let request = Request::new(name.clone(), owner(number), Mode::Read, Ttl::DEFAULT);
+            store.acquire(CallContext::NORMAL, &request).await.unwrap();
+        }
+        let status = new.inspect(CallContext::NORMAL, &name).await.unwrap();
+        let kinds = Vec::from_iter(status.holders.iter().map(|it| it.kind));
+        assert_eq!(kinds, [expected, HolderKind::Held], "{name}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
