@@ -32,12 +32,16 @@ const LIMIT: Duration = Duration::from_secs(61);
 /// The fewest grants in a history that is worth checking.
 const MIN_GRANTS: usize = 21;
 
+/// The minimum hold of the names that begin with `kept`.
+pub const MIN_HOLD: Duration = Duration::from_secs(3);
+
 /// What the actors do.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs)] // written by tests
 pub struct Workload<'a> {
     /// The locks. Names that begin with `rw` are read-write locks, those with `pool` semaphores.
-    /// With timed holds, those with `leader` are elections, and `a+b` is a multi-lock.
+    /// With timed holds, those with `leader` are elections, and `a+b` is a multi-lock. Those with
+    /// `kept` have a [`MIN_HOLD`], and those with `lease` are handed over and adopted.
     pub names: &'a [&'a str],
     /// The number of processes.
     pub processes: usize,

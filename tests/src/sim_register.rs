@@ -26,13 +26,14 @@ use leasehold_testkit::{
 };
 use tokio::{sync::oneshot, task::JoinSet, time::sleep};
 
-use self::session::Session;
-pub use self::{profile::Profile, scenario::Scenario};
+pub use self::{profile::Profile, scenario::Scenario, standby::Standby};
+use self::{session::Session, standby::Epoch};
 
 mod profile;
 mod requests;
 mod scenario;
 mod session;
+mod standby;
 
 /// How long a waiter counts as alive that is not heard from.
 const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
@@ -122,6 +123,7 @@ pub struct Way {
     clock: Clock,
     /// The values that came with hand-offs, by key.
     hints: Arc<Mutex<BTreeMap<String, Found<u64>>>>,
+    epoch: Arc<Mutex<Epoch>>,
 }
 
 impl Archive {
@@ -162,6 +164,7 @@ impl Archive {
             session: Arc::default(),
             clock: self.setting.clocks[client].clone(),
             hints: Arc::default(),
+            epoch: Arc::default(),
         }
     }
 

@@ -10,7 +10,8 @@
 //!
 //! A name that begins with `rw` is read and written, one that begins with `pool` has three permits,
 //! any other is a lock. Unless the calls are mixed, one that begins with `leader` is an election, and
-//! `a+b` is a multi-lock.
+//! `a+b` is a multi-lock. One that begins with `kept` has a minimum hold, and one with `lease` is
+//! handed over and adopted.
 
 #![allow(clippy::print_stdout)] // answering on stdout is this program's work
 
@@ -29,6 +30,7 @@ use leasehold_testkit::{
     history::{History, What},
     sim::{cancel::drop_after, dice::Dice, noted::Noted},
 };
+use leasehold_tests::chaos::MIN_HOLD;
 use tokio::time::sleep;
 
 /// Every wait ends before the test gives up on it.
@@ -195,6 +197,10 @@ impl Task {
                     .await
             }
             _ if name.starts_with("rw") => set!(client.rw_lock(name)).write().await,
+            _ if name.starts_with("kept") => {
+                let lock = client.lock(name).with_min_hold(MIN_HOLD);
+                set!(lock).acquire().await
+            }
             _ => set!(client.lock(name)).acquire().await,
         }
     }
@@ -212,7 +218,11 @@ impl Task {
             }
             let deadline = deadline();
             self.note(What::Release { deadline });
-            return guard.release().await.unwrap_or_else(|error| report(&error));
+            let released = match guard.name().as_str().starts_with("lease") {
+                true => self.hand_over(guard, most).await,
+                false => guard.release().await,
+            };
+            return released.unwrap_or_else(|error| report(&error));
         }
         let long = self.dice.chance(30);
         for _ in 0..self.dice.below(3) {
@@ -238,6 +248,21 @@ impl Task {
         if self.dice.chance(700) {
             let _ = guard.release().await;
         }
+    }
+
+    /// Hands the lock over. Then releases the lease, or adopts it for up to `most` milliseconds.
+    async fn hand_over(&self, guard: Guard, most: u64) -> leasehold::Result<()> {
+        let lease = guard.into_lease().await?;
+        if self.dice.chance(300) {
+            return self.client.release(lease).await;
+        }
+        let guard = self.client.adopt(lease).await?;
+        let (by, deadline) = (self.process.clone(), guard.deadline().as_nanos());
+        self.note(What::Adopted { by, deadline });
+        sleep(self.dice.millis(most)).await;
+        let deadline = guard.deadline().as_nanos();
+        self.note(What::Release { deadline });
+        guard.release().await
     }
 
     /// Holds a multi-lock or a leadership for up to `most` milliseconds. Returns whether it got it.

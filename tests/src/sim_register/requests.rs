@@ -7,6 +7,7 @@ use leasehold::backend::{
         Swap, Swapped, Written, with_token,
     },
 };
+use leasehold_core::register::GracePeriod;
 
 use super::{Profile, Shelf, Way};
 
@@ -81,11 +82,11 @@ impl Register for Way {
 
     async fn claim(&self, _: &CallContext, claim: Claim<'_>) -> Result<Claimed<u64>, Failure> {
         let (key, text) = (claim.key.to_owned(), claim.text.to_owned());
-        let (clock, deadline) = (self.clock.clone(), claim.deadline);
+        let (way, deadline) = (self.clone(), claim.deadline);
         let claim = move |shelf: &Shelf| {
             let is_new = shelf.version(&key).is_none();
             match shelf.open(&key) {
-                Some(empty) if is_new && clock.now() < deadline => {
+                Some(empty) if is_new && way.clock.now() < deadline && !way.is_in_grace() => {
                     let token = empty.floor + 1;
                     let version = shelf.put(&key, &text.replace(Claim::TOKEN, &token.to_string()));
                     Claimed::Granted { version, token }
@@ -127,10 +128,10 @@ impl Register for Way {
 
     async fn edit(&self, _: &CallContext, key: &str, edit: &Edit) -> Result<Edited<u64>, Failure> {
         let (key, edit) = (key.to_owned(), edit.clone());
-        let (clock, is_locked) = (self.clock.clone(), self.finds_row_locked());
+        let (way, is_locked) = (self.clone(), self.finds_row_locked());
         let edit = move |shelf: &Shelf| {
-            let token = (!is_locked)
-                .then(|| shelf.edit(&key, &edit, clock.now()))
+            let token = (!is_locked && !way.is_in_grace())
+                .then(|| shelf.edit(&key, &edit, way.clock.now()))
                 .flatten();
             Edited {
                 is_made: token.is_some(),
@@ -161,6 +162,14 @@ impl Register for Way {
         let values = self.shelf.values.lock().unwrap();
         let keys = values.values.keys().filter(|key| key.starts_with(prefix));
         Ok((keys.map(|key| (key.clone(), None)).collect(), None))
+    }
+
+    fn base(&self) -> u64 {
+        self.epoch.lock().unwrap().base
+    }
+
+    fn grace_period(&self) -> Option<GracePeriod> {
+        self.epoch.lock().unwrap().period.clone()
     }
 
     fn listen(&self, client: &ClientId, listener: Listener) {

@@ -36,6 +36,7 @@ pub(crate) mod net;
 pub(crate) mod password;
 pub(crate) mod prefix;
 pub(crate) mod refusals;
+pub(crate) mod releases;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) mod skew;

@@ -6,6 +6,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use leasehold_core::{ClientId, FencingToken, Name, Owner, Reclaim};
@@ -37,11 +38,21 @@ pub enum Demand {
     Holding,
 }
 
+/// What a [final release](ClientHandle::final_release) ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FinalRelease {
+    /// It is a reader or a permit that was granted.
+    pub(crate) is_shared: bool,
+    /// How long the store would keep it at most.
+    pub(crate) lifetime: Duration,
+}
+
 /// The driver's side of a [`ClientHandle`], which documents the methods.
 pub(crate) trait Owners: Send + Sync {
     fn demand(&self) -> Demand;
     fn stake(&self) -> Demand;
     fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)>;
+    fn final_release(&self, owner: &Owner) -> Option<FinalRelease>;
 }
 
 impl ClientHandle {
@@ -88,6 +99,14 @@ impl ClientHandle {
         let stored = lease.token.get().checked_sub(self.token_base)?;
         lease.token = FencingToken::new(stored).ok()?;
         Some((name, lease))
+    }
+
+    /// What the release of `owner` ends, if a store may repeat it at any later time.
+    ///
+    /// It must not repeat that of a lease that was handed over. A failover can make that lease valid
+    /// again, and any process that has its text can then adopt or renew it.
+    pub(crate) fn final_release(&self, owner: &Owner) -> Option<FinalRelease> {
+        self.owners()?.final_release(owner)
     }
 
     /// How many calls the application has made, not counting the client's retries and polls. A store

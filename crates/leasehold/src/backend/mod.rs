@@ -32,7 +32,10 @@ pub use self::{
     replies::Replies,
 };
 pub(crate) use self::{
-    attachment::Session, common::address::with_password, handle::Owners, token_base::TokenBase,
+    attachment::Session,
+    common::address::with_password,
+    handle::{FinalRelease, Owners},
+    token_base::TokenBase,
 };
 #[doc(hidden)]
 pub use self::{

@@ -33,6 +33,7 @@ pub(super) mod permit;
 mod properties;
 mod queue;
 mod renew;
+mod repeat;
 pub(crate) mod rollback;
 mod store;
 mod sweep;

@@ -31,7 +31,6 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     // one's lease alive.
     let marker = Arc::new(Box::pin(adoption_marker::take(driver, lease)).await?);
     caller.lock().adoption_marker = Some(Arc::clone(&marker));
-    caller.lock().is_adopted = true;
     let mut sent = shared.clock.now();
     let mut ttl = detach(driver, lease, sent, "the adoption").await?;
     adoption_marker::check(&marker)?;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{FencingToken, Name, Owner, Reclaim, lifecycle::Phase};
 
 use super::{shared::Shared, state::LockState};
-use crate::backend::{Demand, Owners};
+use crate::backend::{Demand, FinalRelease, Owners};
 
 impl Shared {
     /// Notes a call by the application. It gets a login attempt even if logins are backing off.
@@ -46,6 +46,17 @@ impl Owners for Shared {
         let state = self.registry.get(owner)?;
         let lease = (state.lock().lifecycle).reclaim(self.clock.now(), is_release)?;
         Some((state.name.clone(), lease))
+    }
+
+    fn final_release(&self, owner: &Owner) -> Option<FinalRelease> {
+        let state = self.registry.get(owner)?;
+        let inner = state.lock();
+        let lifecycle = &inner.lifecycle;
+        let is_final = matches!(lifecycle.phase(), Phase::Releasing(_)) && !inner.was_handed_over;
+        is_final.then(|| FinalRelease {
+            is_shared: lifecycle.terms().mode.is_shared() && lifecycle.token() != FencingToken::MAX,
+            lifetime: lifecycle.lease().longest().get(),
+        })
     }
 }
 

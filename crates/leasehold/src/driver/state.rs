@@ -46,8 +46,9 @@ pub(crate) struct Inner {
     pub(super) signals: Signals,
     /// A leader's value, which is published again with each renewal.
     pub(super) note: Option<String>,
-    /// An adopted lease may have a value that this client does not know.
-    pub(super) is_adopted: bool,
+    /// The owner comes from the text of a lease, which other processes may have too. It may also have
+    /// a leader's value that this client does not know.
+    pub(super) was_handed_over: bool,
     /// Keeps others from adopting the lease, until this owner is forgotten.
     pub(super) adoption_marker: Option<Arc<Caller>>,
     /// This owner is such a marker, so it ends after its lease, and not by a shutdown.
@@ -103,7 +104,7 @@ impl LockState {
                 lifecycle: Lifecycle::new(terms),
                 signals: Signals::default(),
                 note: None,
-                is_adopted: false,
+                was_handed_over: false,
                 adoption_marker: None,
                 is_adoption_marker: false,
                 origin: None,
@@ -141,7 +142,7 @@ impl LockState {
         let inner = self.lock();
         let (mode, token) = (inner.lifecycle.terms().mode, inner.lifecycle.token());
         let mut renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, ttl);
-        renewal.may_have_note = inner.note.is_some() || inner.is_adopted;
+        renewal.may_have_note = inner.note.is_some() || inner.was_handed_over;
         renewal
     }
 
@@ -196,6 +197,8 @@ impl Shared {
         let was_in_use = is_in_use(&inner);
         let was_held = inner.lifecycle.is_held();
         let actions = inner.lifecycle.apply(now, event);
+        inner.was_handed_over |=
+            matches!(event, Event::Reserve | Event::ReleaseLease) && actions.refusal.is_none();
         let after = inner.lifecycle.lease().state();
         let ends_use = was_in_use && !is_in_use(&inner);
         let is_capped = inner.lifecycle.lease().has_reached_cap();

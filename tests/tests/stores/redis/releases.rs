@@ -1,13 +1,17 @@
 //! Releases that a crash has undone, because the snapshot is from before them.
 
 use leasehold::Guard;
-use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::Data};
+use leasehold_testkit::{
+    UnlessBusy,
+    proxy::Proxy,
+    servers::{Data, RedisServer},
+};
 
 use super::{
     crash::{SLOW_GRACE, follows, snapshotting},
     peer::{LONG, SOON},
 };
-use crate::common::{connect, cycle, retry, until};
+use crate::common::{connect, cycle, enqueue, retry, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_shared_token_falls_after_a_crash() {
@@ -54,6 +58,57 @@ async fn a_released_mutex_is_free_after_a_crash() {
     assert!(rival.lock("kept").try_acquire().await.was_busy());
     let value = server.cli(&["GET", "lock:kept"]);
     assert!(value.starts_with("~kept;"), "{value}");
+}
+
+/// Its client is alive, so the repeated release of the holder would hand the lock to it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_that_has_left_is_gone_after_a_crash() {
+    let mut server = snapshotting().await;
+    let client = connect(&server.url()).await;
+    let hold = async |name| client.lock(name).with_ttl(LONG).acquire().await.unwrap();
+    let guards = [hold("a").await, hold("b").await];
+    let served = enqueue(&client, client.lock("a")).await;
+    let withdrawn = enqueue(&client, client.lock("b")).await;
+    server.cli(&["SAVE"]);
+    withdrawn.abort();
+    until("it has withdrawn", async || {
+        client.inspect("b").await.unwrap().waiters.is_empty()
+    })
+    .await;
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
+    served.await.unwrap().release().await.unwrap();
+    let has_handed_on = |server: &RedisServer| {
+        let commands = server.cli(&["INFO", "commandstats"]);
+        commands.contains("cmdstat_publish")
+    };
+    assert!(has_handed_on(&server));
+    server.restart(Data::Kept);
+    until("the names are free", async || {
+        server.cli(&["EXISTS", "lock:a", "lock:b"]).trim() == "0"
+    })
+    .await;
+    assert!(!has_handed_on(&server));
+}
+
+/// The crash makes the lease valid again, and another process may rely on it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_release_of_an_adopted_lease_is_not_repeated() {
+    let mut server = snapshotting().await;
+    let client = connect(&server.url()).await;
+    let hold = async |name| client.lock(name).with_ttl(LONG).acquire().await.unwrap();
+    let (plain, lease) = (hold("plain").await, hold("a").await);
+    let lease = lease.into_lease().await.unwrap();
+    server.cli(&["SAVE"]);
+    // The latest release is repeated first.
+    plain.release().await.unwrap();
+    let adopted = client.adopt(lease.clone()).await.unwrap();
+    adopted.release().await.unwrap();
+    server.restart(Data::Kept);
+    let other = connect(&server.url()).await;
+    cycle(&other.lock("plain").with_wait(SOON)).await;
+    other.renew(&lease, LONG).await.unwrap();
 }
 
 /// The client is back only when the period is over, so its new connection sees no sign of a crash.

@@ -25,8 +25,8 @@ pub(super) const EVERY_TYPE: Workload = Workload {
 };
 
 /// Fails on any violation, and prints how many holders were stopped.
-pub(crate) fn check_history(actors: Actors) {
-    check_history_except(actors, |_| false);
+pub(crate) fn check_history(actors: Actors) -> Vec<Record> {
+    check_history_except(actors, |_| false)
 }
 
 pub(super) fn check_history_except(

@@ -3,11 +3,12 @@
 use std::{thread, time::Duration};
 
 use leasehold::{
-    Client, Guard, Renew,
+    Client, Guard, HolderKind, Renew,
     backend::{Backend, CallContext, mysql, postgres},
 };
 use leasehold_testkit::{
     UnlessBusy,
+    history::Record,
     servers::{MariadbServer, PostgresServer},
     sim::dice::Dice,
 };
@@ -23,7 +24,7 @@ use super::{
     replicated::{Mariadb, Postgres, Replicated},
 };
 use crate::{
-    common::{ACTOR, connect_with_defaults, retry, until},
+    common::{ACTOR, connect_with_defaults, cycle, retry, until},
     redis::rollbacks::check_history,
 };
 
@@ -35,12 +36,21 @@ const AT_ONCE: Duration = Duration::from_secs(15);
 
 /// A standby must have some names free, and a hold must outlast a failover.
 const WORKLOAD: Workload = Workload {
-    names: &["a", "b", "c", "d", "e", "f", "rw", "pool"],
+    names: &["a", "b", "c", "d", "kept-a", "kept-b", "rw", "pool"],
     processes: 3,
     tasks: 3,
     cycles: 0,
     ttl: Duration::from_secs(15),
     hold_ms: Some(4000),
+};
+
+/// A failover can block these for a TTL, so they have their own processes.
+const HAND_OVERS: Workload = Workload {
+    names: &["lease-a", "lease-b"],
+    processes: 2,
+    tasks: 2,
+    hold_ms: Some(2000),
+    ..WORKLOAD
 };
 
 /// Runs a scenario on all deployments at once, each in a thread with its name.
@@ -54,6 +64,7 @@ macro_rules! on_each_deployment {
     };
 }
 
+mod blocked;
 mod jobs;
 
 fn spawn<'a, S: Replicated>(
@@ -85,6 +96,12 @@ fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open() {
 #[ignore = "deep: it promotes standbys"]
 fn holders_restore_the_locks_that_the_standby_lacks() {
     on_each_deployment!(restore_lost_locks);
+}
+
+#[test]
+#[ignore = "deep: it promotes standbys"]
+fn a_name_is_free_although_the_standby_lacks_its_release() {
+    on_each_deployment!(repeat_lost_releases);
 }
 
 #[test]
@@ -174,6 +191,29 @@ async fn restore_lost_locks<S: Replicated>(mut servers: S) {
     }
 }
 
+/// The client that has released notices the failover through the lock that it still holds.
+async fn repeat_lost_releases<S: Replicated>(mut servers: S) {
+    let client = connect_with_defaults(&servers.url()).await;
+    let (_held, plain) = (hold(&client, "held").await, hold(&client, "plain").await);
+    let kept = client.lock("kept").with_min_hold(LONG);
+    let kept = kept.acquire().await.unwrap();
+    let lease = hold(&client, "lease").await.into_lease().await.unwrap();
+    servers.add_standby().await;
+    servers.promote();
+    client.release(lease.clone()).await.unwrap();
+    plain.release().await.unwrap();
+    kept.release().await.unwrap();
+    servers.fail_over();
+    let rival = connect_with_defaults(&servers.url()).await;
+    cycle(&rival.lock("plain").with_wait(2 * AT_ONCE)).await;
+    until("the minimum hold is back", async || {
+        let holders = rival.inspect("kept").await.unwrap().holders;
+        holders[0].kind == HolderKind::Kept
+    })
+    .await;
+    rival.release(lease).await.expect("nobody has repeated it");
+}
+
 async fn wait_for_a_long_period<S: Replicated>(mut servers: S) {
     client_of(&mut servers).await;
     let began = Instant::now();
@@ -188,18 +228,18 @@ async fn wait_for_a_long_period<S: Replicated>(mut servers: S) {
 async fn run<S: Replicated>(
     mut servers: S,
     faults: usize,
-    expect: fn(Actors) -> Actors,
+    prepare: fn(Actors) -> Actors,
     mut fault: impl AsyncFnMut(&mut S, &mut Actors),
-) {
+) -> Vec<Record> {
     let actors = Actors::start_with(ACTOR, &servers.url(), WORKLOAD, Dice::new(now()));
-    let mut actors = expect(actors);
+    let mut actors = prepare(actors);
     progress(&mut actors);
     for _ in 0..faults {
         servers.add_standby().await;
         fault(&mut servers, &mut actors).await;
         progress(&mut actors);
     }
-    block_in_place(|| check_history(actors));
+    block_in_place(|| check_history(actors))
 }
 
 fn progress(actors: &mut Actors) {
@@ -208,17 +248,22 @@ fn progress(actors: &mut Actors) {
 }
 
 async fn promote_lagging_standbys<S: Replicated>(servers: S) {
-    run(
-        servers,
-        10,
-        |it| it,
-        async |servers, actors| {
-            servers.promote();
-            progress(actors);
-            servers.fail_over();
-        },
-    )
-    .await;
+    let with_hand_overs = |mut actors: Actors| {
+        actors.add(HAND_OVERS);
+        actors
+    };
+    let history = run(servers, 10, with_hand_overs, async |servers, actors| {
+        servers.promote();
+        progress(actors);
+        servers.fail_over();
+    });
+    let history = history.await;
+    let deployment = thread::current();
+    let deployment = deployment.name().unwrap_or_default();
+    eprintln!(
+        "{deployment}: blocked for {:.1?}",
+        blocked::longest(&history)
+    );
 }
 
 async fn switch_over<S: Replicated>(servers: S) {

@@ -3,7 +3,7 @@
 use leasehold_core::{Name, Owner, Reclaim};
 
 use crate::{
-    backend::{ClientHandle, Demand},
+    backend::{ClientHandle, Demand, FinalRelease},
     sync::Mutex,
 };
 
@@ -41,6 +41,10 @@ impl Clients {
     pub(crate) fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {
         let handles = self.handles();
         handles.iter().find_map(|it| it.reclaim(owner, is_release))
+    }
+
+    pub(crate) fn final_release(&self, owner: &Owner) -> Option<FinalRelease> {
+        self.handles().iter().find_map(|it| it.final_release(owner))
     }
 
     pub(crate) fn calls(&self) -> u64 {

@@ -15,28 +15,13 @@ use super::{
     wire,
 };
 use crate::{
-    backend::{CallContext, Failure},
+    backend::{CallContext, Failure, common::releases::Release},
     error::ErrorKind,
     task::spawn,
 };
 
-/// The arguments of `release.lua`.
-#[derive(Clone, Debug)]
-pub(super) struct Release {
-    pub(super) name: Name,
-    pub(super) owner: Owner,
-    min_hold: Option<Duration>,
-}
-
 impl Release {
-    fn new(name: &Name, owner: &Owner, min_hold: Option<Duration>) -> Self {
-        Self {
-            name: name.clone(),
-            owner: owner.clone(),
-            min_hold,
-        }
-    }
-
+    /// The call of `release.lua`.
     pub(super) fn call(&self, config: &Config) -> Call {
         Call::new(&RELEASE, &Keys::new(config.prefix(), &self.name).all())
             .arg(self.owner.as_str())
@@ -65,20 +50,18 @@ impl Redis {
             // On the heap: a lock that nobody waits for needs no room for it.
             None => Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?,
         };
-        // Without a guard, it is a withdrawal, whose owner may be used again.
-        if let Some(recovery) = &self.router.recovery
-            && let Some((_, lease)) = self.config.activity.clients().reclaim(owner, true)
-        {
+        if let Some(recovery) = &self.router.recovery {
+            let clients = self.config.activity.clients();
             // As for a renewal, a proxy may have hidden a failover.
             if released == Released::NotOurs
                 && !was_in_grace
+                && clients.reclaim(owner, true).is_some()
                 && Box::pin(self.finds_grace(name)).await
             {
                 released = Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?;
             }
             let release = Release::new(name, owner, min_hold);
-            let expiry = self.config.clock.now().after(lease.ttl.get());
-            recovery.releases.note(release, lease.mode, expiry);
+            (recovery.releases).note(release, clients, self.config.clock.now());
         }
         self.forget(owner).await;
         Ok(released)

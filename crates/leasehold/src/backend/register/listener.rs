@@ -8,6 +8,8 @@ use std::{
     },
 };
 
+use tokio::sync::Notify;
+
 use super::overflow::Overflow;
 use crate::backend::{
     Event,
@@ -27,6 +29,7 @@ pub struct Listener {
     pub(super) overflow: Arc<Overflow>,
     pub(super) prefix: Arc<str>,
     pub(super) silence: Arc<Silence>,
+    pub(super) reconnected: Arc<Notify>,
 }
 
 impl Listener {
@@ -53,6 +56,7 @@ impl Listener {
     /// Says that messages may have been lost: everything held and waited for is checked.
     pub fn reconnected(&self) {
         self.overflow.tell(Event::Reconnected);
+        self.reconnected.notify_one();
     }
 
     /// Says that messages may fail to arrive: until one does, waiters poll.

@@ -16,7 +16,8 @@ use super::{
 use crate::backend::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
     Failure, Finding, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies,
-    Request, ScanStep, Status, common::activity,
+    Request, ScanStep, Status,
+    common::{activity, releases::Release},
 };
 
 impl<R: Register> Backend for RegisterStore<R> {
@@ -141,10 +142,17 @@ impl<R: Register> Backend for RegisterStore<R> {
             let answer = self.shared.submit(name, release);
             // In this order, those who are woken find the room that the release makes.
             self.shared.overflow.leave(name, owner);
-            match answer.await.unwrap_or_else(|_| Err(closed()))? {
-                Answer::Released(it) => Ok(it),
-                _ => Err(closed()),
-            }
+            let Answer::Released(released) = answer.await.unwrap_or_else(|_| Err(closed()))? else {
+                return Err(closed());
+            };
+            let Shared {
+                releases,
+                clients,
+                clock,
+                ..
+            } = &*self.shared;
+            releases.note(Release::new(name, owner, min_hold), clients, clock.now());
+            Ok(released)
         })
     }
 

@@ -12,7 +12,7 @@ use leasehold_core::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{Semaphore, oneshot},
+    sync::{Notify, Semaphore, oneshot},
 };
 
 use super::{
@@ -22,13 +22,15 @@ use super::{
     properties::Properties,
     queue::Names,
     rollback::History,
-    sweep,
     unwind::catch_panic,
 };
 use crate::{
     backend::{
         CallContext, ClientId, Failure, Name, Status,
-        common::{activity::Activity, clients::Clients, listeners::Listeners, setters::setters},
+        common::{
+            activity::Activity, clients::Clients, listeners::Listeners, releases::Releases,
+            setters::setters,
+        },
         hedge::Latency,
     },
     clock::Clock,
@@ -40,7 +42,7 @@ use crate::{
 #[derive(Debug)]
 pub struct RegisterStore<R: Register> {
     pub(super) shared: Arc<Shared<R>>,
-    /// Dropped with the store: then nothing is swept any more.
+    /// Dropped with the store: then its work in the background ends.
     _open: oneshot::Sender<()>,
 }
 
@@ -68,6 +70,9 @@ pub(super) struct Shared<R: Register> {
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
     pub(super) history: History,
+    pub(super) releases: Releases,
+    /// The register has a new connection, which may lead to another server.
+    pub(super) reconnected: Arc<Notify>,
     /// The base of the latest epoch for which this process shares its evidence of a loss.
     pub(super) reported_base: AtomicU64,
     pub(super) latency: Latency,
@@ -179,6 +184,8 @@ impl<R: Register> RegisterStore<R> {
             runtime: Handle::current(),
             names: Names::default(),
             history: History::default(),
+            releases: Releases::default(),
+            reconnected: Arc::default(),
             reported_base: AtomicU64::new(0),
             latency: Latency::default(),
             read_latency: Latency::default(),
@@ -188,7 +195,7 @@ impl<R: Register> RegisterStore<R> {
             listeners,
         });
         let (open, closed) = oneshot::channel();
-        spawn_on(&shared.runtime, sweep::run(Arc::clone(&shared), closed));
+        spawn_on(&shared.runtime, Arc::clone(&shared).work_until(closed));
         Self {
             shared,
             _open: open,
@@ -222,6 +229,20 @@ impl<R: Register> Shared<R> {
         wall.after(self.clock.now() - boot)
     }
 
+    /// Does the work in the background until the store is `closed`.
+    async fn work_until(self: Arc<Self>, closed: oneshot::Receiver<()>) {
+        tokio::select! { biased;
+            _ = closed => {}
+            () = self.sweep() => {}
+            () = self.repeat_after_failovers() => {}
+        }
+    }
+
+    /// On how many names that works at once. Most connections stay free for renewals.
+    pub(super) fn background_concurrency(&self) -> usize {
+        (self.properties.max_in_flight / 4).clamp(1, 16)
+    }
+
     /// Wants to hear what others tell `client`.
     pub(super) fn listen(&self, client: &ClientId) {
         if !self.properties.notifies {
@@ -231,6 +252,7 @@ impl<R: Register> Shared<R> {
             overflow: Arc::clone(&self.overflow),
             prefix: Arc::clone(&self.prefix),
             silence: Arc::clone(&self.silence),
+            reconnected: Arc::clone(&self.reconnected),
         };
         self.register.listen(client, listener);
     }

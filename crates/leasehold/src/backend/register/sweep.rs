@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::register::Command;
-use tokio::sync::oneshot;
 
 use super::{
     interface::{Register, SweepRange},
@@ -22,22 +21,18 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 /// A step that finds this many names is followed by the shortest pause.
 const MANY: usize = 16;
 
-/// How many names are cleared at once, at most.
-const CONCURRENCY: usize = 16;
-
-/// Sweeps now and then until the store is `closed`. The first time comes at random, so that of many
-/// short-lived processes some do it too.
-pub(super) async fn run<R: Register>(shared: Arc<Shared<R>>, closed: oneshot::Receiver<()>) {
-    let first = INTERVAL.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
-    // A walk can take hours, so the purge has its own timer.
-    tokio::select! { biased;
-        _ = closed => {}
-        () = shared.periodically(first, || shared.purge()) => {}
-        () = shared.periodically(first, || shared.walk()) => {}
-    }
-}
-
 impl<R: Register> Shared<R> {
+    /// Sweeps now and then, and never returns. The first time comes at random, so that of many
+    /// short-lived processes some do it too.
+    pub(super) async fn sweep(self: &Arc<Self>) {
+        let first = INTERVAL.mul_f64(self.random.bits() as f64 / u64::MAX as f64);
+        // A walk can take hours, so the purge has its own timer.
+        tokio::select! { biased;
+            () = self.periodically(first, || self.purge()) => {}
+            () = self.periodically(first, || self.walk()) => {}
+        }
+    }
+
     /// Removes what can be found without a walk.
     pub(super) async fn purge(self: &Arc<Self>) -> Result<(), Failure> {
         self.history.prune(self.now());
@@ -86,9 +81,7 @@ impl<R: Register> Shared<R> {
     }
 
     async fn clear(self: &Arc<Self>, names: &[Name]) {
-        // Most connections stay free for renewals.
-        let concurrency = (self.properties.max_in_flight / 4).clamp(1, CONCURRENCY);
-        for some in names.chunks(concurrency) {
+        for some in names.chunks(self.background_concurrency()) {
             let clear = |name| self.submit(name, Command::EXPIRE);
             for answer in Vec::from_iter(some.iter().map(clear)) {
                 let _ = answer.await;

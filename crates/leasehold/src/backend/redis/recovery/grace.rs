@@ -142,7 +142,7 @@ impl Grace {
         this.hear(now);
         let slot = config.shard.slot();
         this.is_rolled_back
-            .send_replace(recovery.releases.is_unfinished(slot));
+            .send_replace(recovery.unfinished.lock().contains(&slot));
         let epoch = sighting.epoch.as_ref();
         let is_foreign = |epoch: &Epoch| run.is_some() && epoch.run() != run;
         if sighting.cache.is_cold || is_successor {

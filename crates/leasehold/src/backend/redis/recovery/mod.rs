@@ -13,7 +13,7 @@
 //! gets a new one.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -23,12 +23,11 @@ use std::{
 
 use leasehold_core::Instant;
 
-use self::releases::Releases;
 pub(super) use self::{
     discovery::{Protection, Sighting},
     grace::Grace,
 };
-use crate::{clock::Clock, sync::Mutex};
+use crate::{backend::common::releases::Releases, clock::Clock, sync::Mutex};
 
 mod cache;
 mod discovery;
@@ -48,6 +47,8 @@ pub(super) struct Recovery {
     /// only once `epoch.lua` has told it of its predecessor.
     processes: Mutex<BTreeMap<u16, Process>>,
     pub(super) releases: Releases,
+    /// The slots of the epoch keys whose connection has ended while it repeated the releases.
+    unfinished: Mutex<BTreeSet<u16>>,
 }
 
 /// A process of a server that this client has known.
@@ -66,6 +67,7 @@ impl Recovery {
             lost_before: AtomicU64::new(0),
             processes: Mutex::default(),
             releases: Releases::default(),
+            unfinished: Mutex::default(),
         }
     }
 

@@ -1,70 +1,21 @@
-//! Repeats a client's latest releases, which a rollback may have undone.
-//!
-//! A restored mutex would block its name until it expires. A new reader or permit would join a restored
-//! one, and get its old token.
+//! Repeats a client's latest [releases](Releases), which a rollback may have undone.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    future::pending,
-};
+use std::future::pending;
 
-use leasehold_core::{Instant, Mode};
-use redis::Pipeline;
+use leasehold_core::Instant;
+use redis::{Pipeline, Value};
 
-use crate::{
-    backend::redis::{
+use crate::backend::{
+    common::releases::{Release, Releases, Ring},
+    redis::{
         connection::{Connection, Fault, Timeouts},
-        release::Release,
+        keys::Keys,
         reply::data,
     },
-    sync::Mutex,
 };
 
-/// How many releases of each kind a client can repeat.
-const REMEMBERED: usize = 1024;
 /// How many are dealt with at once. They are few, so that a fleet's delay no other request.
 const IN_FLIGHT: usize = 16;
-
-/// Mutexes have a ring of their own, because there are many more of them.
-#[derive(Debug, Default)]
-pub(in crate::backend::redis) struct Releases {
-    exclusive: Ring,
-    shared: Ring,
-    /// The slots of the epoch keys whose servers have had only some of the repeats.
-    unfinished: Mutex<BTreeSet<u16>>,
-}
-
-/// Releases, each with the time at which its lease would have expired. The oldest is first.
-#[derive(Debug, Default)]
-struct Ring(Mutex<VecDeque<(Release, Instant)>>);
-
-impl Releases {
-    /// Whether an earlier connection has ended while it repeated the releases.
-    pub(super) fn is_unfinished(&self, slot: u16) -> bool {
-        self.unfinished.lock().contains(&slot)
-    }
-
-    pub(in crate::backend::redis) fn note(&self, release: Release, mode: Mode, expiry: Instant) {
-        let ring = match mode {
-            Mode::Exclusive => &self.exclusive,
-            _ => &self.shared,
-        };
-        let mut ring = ring.0.lock();
-        if ring.len() == REMEMBERED {
-            ring.pop_front();
-        }
-        ring.push_back((release, expiry));
-    }
-}
-
-impl Ring {
-    /// Those whose leases a server could still have, the latest first.
-    fn unexpired(&self, now: Instant) -> Vec<Release> {
-        let ring = self.0.lock();
-        let unexpired = ring.iter().rev().filter(|(_, expiry)| now < *expiry);
-        unexpired.map(|(release, _)| release.clone()).collect()
-    }
-}
 
 impl Connection {
     /// Repeats the releases after each rollback. Never returns.
@@ -76,11 +27,10 @@ impl Connection {
         loop {
             drop(is_rolled_back.wait_for(|it| *it).await);
             self.grace.is_rolled_back.send_replace(false);
-            let releases = &recovery.releases;
             let slot = self.grace.config.shard.slot();
-            releases.unfinished.lock().insert(slot);
-            if self.repeat(releases).await.is_ok() {
-                releases.unfinished.lock().remove(&slot);
+            recovery.unfinished.lock().insert(slot);
+            if self.repeat(&recovery.releases).await.is_ok() {
+                recovery.unfinished.lock().remove(&slot);
             }
         }
     }
@@ -88,10 +38,10 @@ impl Connection {
     async fn repeat(&self, releases: &Releases) -> Result<(), Fault> {
         let config = &self.grace.config;
         let clock = &config.clock;
-        let shared = releases.shared.unexpired(clock.now());
-        let exclusive = releases.exclusive.unexpired(clock.now());
+        let shared = unexpired(&releases.shared, clock.now());
+        let others = unexpired(&releases.others, clock.now());
         // A client that only reads must not begin the period.
-        if shared.is_empty() && exclusive.is_empty() {
+        if shared.is_empty() && others.is_empty() {
             return Ok(());
         }
         let period = self.grace_period().await?;
@@ -105,16 +55,25 @@ impl Connection {
         if let Some(period) = period {
             clock.sleep_until(period.end).await;
         }
-        for releases in exclusive.chunks(IN_FLIGHT) {
-            // Few have been restored, and reading a key costs the server far less than a script.
+        for releases in others.chunks(IN_FLIGHT) {
+            // Few have been restored, and reading two keys costs the server far less than a script.
             let mut reads = Pipeline::new();
             for release in releases {
-                reads.cmd("GET").arg(config.prefix().lock(&release.name));
+                let keys = Keys::new(config.prefix(), &release.name);
+                // In this order, a waiter that is served between the two is found.
+                reads
+                    .cmd("ZSCORE")
+                    .arg(keys.queue())
+                    .arg(release.owner.as_str());
+                reads.cmd("GET").arg(keys.lock());
             }
             let values = self.ask_all(&reads).await?;
-            let restored = releases.iter().zip(&values).filter(|(release, value)| {
-                data(value).is_some_and(|it| it.starts_with(release.owner.as_str().as_bytes()))
-            });
+            let restored =
+                (releases.iter().zip(values.as_chunks().0)).filter(|(release, [ticket, lock])| {
+                    let owner = release.owner.as_str().as_bytes();
+                    let waits = !matches!(ticket, Value::Nil | Value::ServerError(_));
+                    waits || data(lock).is_some_and(|it| it.starts_with(owner))
+                });
             self.send_again(restored.map(|(release, _)| release)).await;
         }
         Ok(())
@@ -127,4 +86,11 @@ impl Connection {
             self.run_all(&calls, Timeouts::CALL).await;
         }
     }
+}
+
+/// Those whose leases a server could still have, the latest first.
+fn unexpired(ring: &Ring, now: Instant) -> Vec<Release> {
+    let repeats = ring.repeats(now).into_iter();
+    let unexpired = repeats.filter(|it| now < it.expiry);
+    unexpired.map(|it| it.release).collect()
 }
