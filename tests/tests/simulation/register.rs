@@ -11,6 +11,7 @@ use leasehold_tests::{
 
 use super::seeds;
 
+mod distant;
 mod failover;
 mod overdue;
 mod scene;

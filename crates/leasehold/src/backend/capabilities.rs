@@ -45,6 +45,9 @@ pub struct Capabilities {
     pub reuses_keys: bool,
     /// Works across machines.
     pub networked: bool,
+    /// The renewal of a reader or a permit can lose to the writes of the others, as a
+    /// compare-and-swap does. So only an exclusive waiter starts on a short lease.
+    pub(crate) shared_renewals_race: bool,
     /// The TTL of locks that ask for none of their own.
     pub ttl: Ttl,
     /// The least default TTL of a job, if `ttl` was raised to cover a slow failover. With all of
@@ -80,6 +83,7 @@ impl Capabilities {
             fresh_owners: false,
             reuses_keys: false,
             networked: false,
+            shared_renewals_race: false,
             ttl: Ttl::DEFAULT,
             least_job_ttl: None,
             max_ttl: Ttl::MAX,

@@ -292,8 +292,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(ready(Ok(Vec::new())))
     }
 
-    /// Why an acquire of `name` has no result yet, if the store is responding. The driver reports
-    /// this instead of a timeout.
+    /// Why an acquire of `name`, or the renewal that confirms its grant, has no result yet, if the
+    /// store is responding. The driver reports this instead of a timeout.
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         let _ = name;
         None

@@ -11,7 +11,7 @@ use leasehold_core::{
 
 use super::{
     Driver, adoption_marker,
-    caller::{Caller, lost},
+    caller::{Caller, lease_lost},
     release,
     state::{Inner, LockState},
     telemetry::Telemetry,
@@ -144,7 +144,7 @@ async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Res
     shared.latencies.heard(shared.clock.now());
     match answer {
         Renewed::Renewed(ttl) => Ok(ttl),
-        Renewed::NotOurs => Err(lost(&lease.name, Loss::Taken)),
-        Renewed::Missing => Err(lost(&lease.name, Loss::Missing)),
+        Renewed::NotOurs => Err(lease_lost(&lease.name, Loss::Taken)),
+        Renewed::Missing => Err(lease_lost(&lease.name, Loss::Missing)),
     }
 }

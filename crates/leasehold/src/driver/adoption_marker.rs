@@ -15,7 +15,7 @@ use leasehold_core::{
 use super::{
     Driver,
     acquire::{acquire, spec::LockSpec},
-    caller::{Caller, lost},
+    caller::{Caller, lease_lost},
     renew::extend::extend,
 };
 use crate::{
@@ -46,7 +46,7 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
         Err(error) => {
             return Err(match remaining(driver, lease, Duration::MAX).await {
                 Ok(_) => adopted_by(error.holder()),
-                Err(loss) => lost(&lease.name, loss),
+                Err(loss) => lease_lost(&lease.name, loss),
             });
         }
     };

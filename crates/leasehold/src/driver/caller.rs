@@ -11,11 +11,7 @@ use leasehold_core::{
     lifecycle::{Event, Refusal, Terms},
 };
 
-use super::{
-    Driver,
-    state::LockState,
-    telemetry::{CAPPED, Telemetry},
-};
+use super::{Driver, state::LockState, telemetry::Telemetry};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Reports [`Event::CallerGone`] when it is dropped, which is all that cancellation takes.
@@ -177,10 +173,7 @@ impl Drop for Caller {
 fn refused(state: &LockState, refusal: Refusal) -> Error {
     let name = &state.name;
     let error = match refusal {
-        Refusal::Lost(loss) if state.lock().lifecycle.lease().has_reached_cap() => {
-            Error::new(ErrorKind::Lost, format!("lost: {CAPPED}")).with_loss(loss)
-        }
-        Refusal::Lost(loss) => return lost(name, loss),
+        Refusal::Lost(loss) => return lost(state, loss),
         Refusal::Released | Refusal::Forgotten => released(),
         Refusal::Closed => Error::new(ErrorKind::Unavailable, super::SHUT_DOWN),
         Refusal::Busy => Error::new(ErrorKind::Busy, "another call is using the lease"),
@@ -198,8 +191,18 @@ fn released() -> Error {
 }
 
 /// The error of a holder that may no longer claim its lock.
-pub(super) fn lost(name: &Name, loss: Loss) -> Error {
-    Error::new(ErrorKind::Lost, format!("lost: {loss}"))
+pub(super) fn lost(state: &LockState, loss: Loss) -> Error {
+    let reason = state.lock().describe(loss);
+    lost_because(&state.name, loss, &reason)
+}
+
+/// The same for a lease that no guard of this client holds.
+pub(super) fn lease_lost(name: &Name, loss: Loss) -> Error {
+    lost_because(name, loss, &loss.to_string())
+}
+
+fn lost_because(name: &Name, loss: Loss, reason: &str) -> Error {
+    Error::new(ErrorKind::Lost, format!("lost: {reason}"))
         .with_lock_name(name.as_str())
         .with_loss(loss)
 }

@@ -10,7 +10,7 @@ use std::{
 
 use leasehold_core::{
     Instant, Name, Owner, Released, Renewal, Ttl,
-    lease::{Renew, State},
+    lease::{Loss, Renew, State},
     lifecycle::{Event, Lifecycle, Phase, Refusal, Terms},
     release::Copies,
 };
@@ -82,6 +82,17 @@ impl Inner {
     pub(super) const fn await_verdict(&mut self, valid_until: Instant) {
         self.copies.await_verdict();
         self.valid_until = valid_until;
+    }
+
+    /// The reason for this lease's `loss`, in an error or a log.
+    pub(super) fn describe(&self, loss: Loss) -> String {
+        match self.lifecycle.lease() {
+            lease if lease.has_reached_cap() => "its maximum hold is over".into(),
+            lease if lease.is_short() => {
+                format!("{loss}; it still had the short lease of a hand-off, and not its full TTL")
+            }
+            _ => loss.to_string(),
+        }
     }
 }
 
@@ -201,7 +212,10 @@ impl Shared {
             matches!(event, Event::Reserve | Event::ReleaseLease) && actions.refusal.is_none();
         let after = inner.lifecycle.lease().state();
         let ends_use = was_in_use && !is_in_use(&inner);
-        let is_capped = inner.lifecycle.lease().has_reached_cap();
+        let loss = match after {
+            State::Lost(loss) if before.is_held() => Some((loss, inner.describe(loss))),
+            _ => None,
+        };
         // Dropped last, so that a shutdown returns only after the owner is forgotten.
         let _finished = if inner.lifecycle.phase().is_pending() {
             let begin = || InFlightGuard::new(&self.pending);
@@ -246,12 +260,10 @@ impl Shared {
         if let (Event::Granted { grant, .. }, true) = (event, is_granted) {
             telemetry.acquired(grant.token, now);
         }
-        match (before, after) {
-            (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
-                telemetry.lost(loss, state.renew, is_capped)
-            }
-            (State::Suspect { .. }, State::Held) => telemetry.renewals_recovered(),
-            _ => {}
+        if let Some((loss, reason)) = loss {
+            telemetry.lost(loss, state.renew, &reason);
+        } else if let (State::Suspect { .. }, State::Held) = (before, after) {
+            telemetry.renewals_recovered();
         }
         if let Some(since) = held_since {
             telemetry.given_up(now - since, after != State::Released);

@@ -37,6 +37,7 @@ impl<R: Register> Backend for RegisterStore<R> {
             release_requests: notifies,
             notifies_revocation: notifies,
             networked: true,
+            shared_renewals_race: true,
             ttl: pace.ttl,
             watch_every_ms: pace.watch_every_ms,
             ..Capabilities::new(self.shared.properties.name)

@@ -196,7 +196,7 @@ impl<'a> Acquiring<'a> {
             && reply.as_ref().is_err_and(Failure::is_transient)
             && self.driver.shared.clock.now() >= self.deadlines.give_up()
         {
-            return self.cut_off();
+            return self.cut_off(None);
         }
         self.take_in(reply)
     }
@@ -213,10 +213,7 @@ impl<'a> Acquiring<'a> {
                 self.take_in(Err(failure))
             }
             // The withdrawal that follows shows whether the lock was busy or the store is silent.
-            Limit::Wait | Limit::HandOff => {
-                self.responses.last_failure = explanation.or(self.responses.last_failure.take());
-                self.cut_off()
-            }
+            Limit::Wait | Limit::HandOff => self.cut_off(explanation),
         }
     }
 

@@ -154,6 +154,8 @@ impl<'a> Acquiring<'a> {
         let began = shared.clock.now();
         let settings = &shared.settings;
         let deadlines = Deadlines::new(began, wait, settings.call_timeout, settings.bounds_waits);
+        let capabilities = shared.backend.capabilities();
+        let may_lose_extension = spec.mode.is_shared() && capabilities.shared_renewals_race;
         let terms = Terms {
             ttl: spec.ttl,
             drift: settings.drift,
@@ -161,8 +163,8 @@ impl<'a> Acquiring<'a> {
             give_up: deadlines.give_up(),
             backoff_deadline: deadlines.backoff(),
             renews: spec.renew != Renew::Never,
-            starts_early: settings.starts_early && !spec.needs_full_ttl,
-            fresh_owners: shared.backend.capabilities().fresh_owners,
+            starts_early: settings.starts_early && !spec.needs_full_ttl && !may_lose_extension,
+            fresh_owners: capabilities.fresh_owners,
         };
         Ok(Self {
             driver,
@@ -180,8 +182,9 @@ impl<'a> Acquiring<'a> {
         })
     }
 
-    /// The time is up while a request is under way.
-    fn cut_off(&mut self) -> Next {
+    /// The time is up while a request is under way. The store may have an `explanation`.
+    fn cut_off(&mut self, explanation: Option<Failure>) -> Next {
+        self.responses.last_failure = explanation.or(self.responses.last_failure.take());
         self.responses.is_cut_off = true;
         self.machine.woke(self.driver.shared.clock.now())
     }
@@ -289,13 +292,17 @@ impl<'a> Acquiring<'a> {
             Box::pin(shared.renew(cx, &renewal))
         });
         let answer = Box::pin(answer).await;
-        if answer.is_err() && shared.clock.now() >= self.deadlines.hand_off(sent) {
-            return self.cut_off();
+        let now = shared.clock.now();
+        let is_timeout = answer.is_err() && now >= limit;
+        let explanation = is_timeout
+            .then(|| shared.backend.explain_timeout(name))
+            .flatten();
+        if is_timeout && now >= self.deadlines.hand_off(sent) {
+            return self.cut_off(explanation);
         }
         let answer = answer
-            .map_err(|it| self.responses.last_failure = Some(it))
+            .map_err(|it| self.responses.last_failure = Some(explanation.unwrap_or(it)))
             .ok();
-        let now = shared.clock.now();
         let dice = shared.random.dice();
         self.machine.confirmed(now, sent, token, answer, dice)
     }

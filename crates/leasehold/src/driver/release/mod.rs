@@ -55,8 +55,9 @@ pub(crate) async fn release_after(
     guard.lock().await_verdict(deadline);
     ready.await;
     let answer = send(&call, guard.driver.shared.settings.call_timeout).await;
-    if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
-        return Err(guard.driver.explain_loss(lost(&guard.name, loss)));
+    let state = guard.lock().lifecycle.lease().state();
+    if let State::Lost(loss) = state {
+        return Err(guard.driver.explain_loss(lost(guard, loss)));
     }
     outcome(&guard.driver.shared, guard, answer).map_err(|error| guard.driver.explain_loss(error))
 }
@@ -96,7 +97,7 @@ pub(super) fn outcome(
     }
     match answer {
         Ok(Released::Released | Released::Kept) => Ok(()),
-        Ok(Released::NotOurs) => Err(lost(&state.name, Loss::Missing)),
+        Ok(Released::NotOurs) => Err(lost(state, Loss::Missing)),
         Err(failure) => {
             let is_retried = failure.is_transient() && state.lock().lifecycle.phase().is_pending();
             let mut error = shared.error(failure).with_lock_name(state.name.as_str());

@@ -2,7 +2,6 @@
 //! own that nests in the caller's, and to metrics.
 
 use std::{
-    fmt::Display,
     io::{self, Write},
     time::Duration,
 };
@@ -23,9 +22,6 @@ use crate::{backend::Failure, error::Error, task::is_scoped};
 
 pub(crate) mod meter;
 pub(super) mod throttle;
-
-/// The cause of a loss under [`Renew::AtMost`].
-pub(super) const CAPPED: &str = "its maximum hold is over";
 
 /// The cause and the remedy of a [`Blocker::Shutdown`].
 pub(super) const LEFT_BY_SHUTDOWN: &str = "a tokio runtime of this process shut down while its task \
@@ -167,11 +163,10 @@ impl Telemetry {
     }
 
     /// The expiry of a lease that was never to be renewed is what its holder asked for.
-    pub(super) fn lost(&self, loss: Loss, renew: Renew, is_capped: bool) {
+    pub(super) fn lost(&self, loss: Loss, renew: Renew, reason: &str) {
         if (loss, renew) == (Loss::Expired, Renew::Never) {
             log!(self, debug, "expired");
         } else {
-            let reason: &dyn Display = if is_capped { &CAPPED } else { &loss };
             log!(self, error, %reason, "lost");
         }
         self.meter.lost(loss);

@@ -125,6 +125,28 @@ async fn a_short_lease_survives_a_brief_outage_and_ends_in_time_in_a_long_one() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_loss_of_a_short_lease_says_that_it_was_one() {
+    for (work, is_short) in [(MOMENT, true), (SECOND, false)] {
+        for is_forced in [false, true] {
+            let scene = Scene::new();
+            let guard = scene.guard().await;
+            sleep(work).await;
+            if is_forced {
+                let holder = &scene.other.inspect("x").await.unwrap().holders[0];
+                scene.other.force_release("x", &holder.value).await.unwrap();
+            } else {
+                scene.line.memory.unavailable(true);
+            }
+            guard.lost().await;
+            for error in [guard.check(), guard.release().await] {
+                let message = error.unwrap_err().to_string();
+                assert_eq!(message.contains("short lease"), is_short, "{message}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_silent_extension_is_repeated_at_the_pace_of_the_short_lease() {
     let scene = Scene::new();
     (0..3).for_each(|_| scene.line.plan(Call::Renew, InjectedFault::Swallowed));
