@@ -294,6 +294,46 @@ async fn an_unknown_error_does_not_turn_the_grace_period_off() {
     }
 }
 
+/// Envoy answers so for as long as its shards have different scripts, as after one has restarted.
+#[tokio::test]
+async fn a_client_gets_locks_again_although_the_script_cache_stays_hidden() {
+    let (server, is_failing) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
+    let switch = Arc::clone(&is_failing);
+    let url = speaking(&server, move |command| {
+        if command[0] == "SCRIPT" && switch.load(SeqCst) {
+            refuse(command, "ERR all responses not same");
+        }
+    });
+    let lock = connect(&url.await).await.lock("a");
+    cycle(&lock).await;
+    server.cli(&["SCRIPT", "FLUSH"]);
+    is_failing.store(true, SeqCst);
+    cycle(&lock).await;
+}
+
+#[tokio::test]
+async fn a_lasting_outage_of_a_proxy_does_not_turn_the_grace_period_off() {
+    let (server, is_failing) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
+    let switch = Arc::clone(&is_failing);
+    let url = speaking(&server, move |command| {
+        let is_about_epoch = command.iter().any(|it| it.ends_with("~fence:epoch"));
+        if (command[0] == "SCRIPT" || is_about_epoch) && switch.load(SeqCst) {
+            refuse(command, "ERR upstream failure");
+        }
+    });
+    let lock = connect(&(url.await + "?grace=1m")).await.lock("a");
+    cycle(&lock).await;
+    server.cli(&["SCRIPT", "FLUSH"]);
+    server.cli(&["FLUSHALL"]);
+    is_failing.store(true, SeqCst);
+    for _ in 0..10 {
+        lock.try_acquire().await.unwrap_err();
+    }
+    is_failing.store(false, SeqCst);
+    let error = lock.try_acquire().await.unwrap_err();
+    assert_error(&error, ErrorKind::Unavailable, "has restarted");
+}
+
 /// As on ElastiCache Serverless.
 #[tokio::test]
 async fn permissions_are_checked_where_every_script_needs_a_key() {

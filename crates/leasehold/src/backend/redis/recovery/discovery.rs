@@ -159,9 +159,18 @@ impl Connection {
         Ok(Some(age))
     }
 
+    /// A proxy can stop answering this for good, as Envoy does once its shards have different scripts.
+    /// That is no outage if the question fails both before and after a script that has run.
     async fn ask_cache(&self) -> Result<Cache, Fault> {
-        let reply = self.ask(&Cache::question(&self.grace.config)).await;
-        let has_worked = !self.grace.is_blind();
+        let question = Cache::question(&self.grace.config);
+        let mut reply = self.ask(&question).await;
+        let mut has_worked = !self.grace.is_blind();
+        if has_worked
+            && matches!(reply, Err(Fault::Refused(_)))
+            && self.preview_epoch().await.map_err(unsent)?.is_some()
+        {
+            (reply, has_worked) = (self.ask(&question).await, false);
+        }
         Ok(Cache::read(&self.unless_refused(reply, has_worked)?))
     }
 
