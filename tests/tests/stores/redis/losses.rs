@@ -127,6 +127,35 @@ async fn a_promotion_is_dated_by_a_recent_reply_or_for_a_late_start() {
     }
 }
 
+/// As on Dragonfly, which can have restarted as well as been promoted.
+#[tokio::test]
+async fn a_missing_replication_offset_is_no_evidence() {
+    let mut server = RedisServer::start_with(&["--appendonly", "no"]);
+    server.cli(&["SET", "other", "key"]);
+    server.cli(&["SAVE"]);
+    server.restart(Data::Kept);
+    let script = scripts().into_iter().find(|it| it.name() == "epoch");
+    let text = (script.unwrap().text())
+        .replace("second_repl_offset", "missing")
+        .replace("total_net_repl_input_bytes", "missing")
+        .replace("field('server', 'uptime_in_seconds')", "3600");
+    // The key before, the purpose, the process that the client knew, and the age of the loss.
+    let cases = [
+        ("", "late", "", None),
+        ("former@1@0@0", "write", "", Some(3600)),
+        ("former@1@0@0", "write", "former", Some(5)),
+        ("former@1@0@0", "late", "", Some(5)),
+    ];
+    for (key, purpose, knew, expected) in cases {
+        server.cli(&["SET", EPOCH_KEY, key]);
+        server.cli(&["EVAL", &text, "1", EPOCH_KEY, purpose, "1", "0", knew, "0"]);
+        let epoch = server.cli(&["GET", EPOCH_KEY]);
+        let number = |at| epoch.split('@').nth(at).unwrap().parse::<u64>().unwrap();
+        let age = (number(3) > 1).then(|| (number(1) - number(3)).div_ceil(1_000_000));
+        assert_eq!(age, expected, "{key:?}, {purpose}, {knew:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_of_a_cluster_dates_a_failover() {
     let cluster = RedisCluster::start();

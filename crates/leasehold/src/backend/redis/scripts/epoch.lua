@@ -58,21 +58,23 @@ if is_other or knew_other or run and purpose == 'late' then
   local started = (time[1] - (field('server', 'uptime_in_seconds') or 0) + 1) * 1000000
   -- A promoted replica has a second offset. From Redis 7 on, a restarted primary has one too, but it
   -- has received no replication.
-  if field('replication', 'second_repl_offset') ~= '-1'
-      and field('stats', 'total_net_repl_input_bytes') ~= '0' then
-    -- Redis does not date a promotion, which may have happened long before the first use.
-    if purpose == 'late' or knew_other and start - (now - ARGV[5]) <= RECENT then
-      lost = math.max(lost, started, start - LAG)
-    end
-  elseif is_other then
+  local offset = field('replication', 'second_repl_offset')
+  local is_promoted = offset and offset ~= '-1' and field('stats', 'total_net_repl_input_bytes') ~= '0'
+  -- A missing offset is no evidence. If such a server follows another process, both causes count.
+  local may_be_promoted = is_promoted or not offset and (knew_other or lost > 0)
+  if not is_promoted and is_other then
     -- An append-only file has every write. A key that was not read from disk has come with a slot.
     local is_from_disk = field('persistence', 'rdb_last_load_keys_loaded') ~= '0'
     if is_from_disk and field('persistence', 'aof_enabled') ~= '1' then
       lost = math.max(lost, started)
     end
-  elseif knew_other and lost == 0 then
+  elseif not is_promoted and knew_other and lost == 0 then
     -- Not even the former key has survived.
     lost = started
+  end
+  -- Redis does not date a promotion, which may have happened long before the first use.
+  if may_be_promoted and (purpose == 'late' or knew_other and start - (now - ARGV[5]) <= RECENT) then
+    lost = math.max(lost, started, start - LAG)
   end
 end
 
