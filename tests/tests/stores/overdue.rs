@@ -2,53 +2,35 @@
 
 use std::time::Duration;
 
-use leasehold::{
-    Client, ErrorKind,
-    backend::{bucket, kubernetes},
-};
-use leasehold_tests::topology::shared;
+use leasehold::{Client, ErrorKind};
+use leasehold_testkit::conformance::Topology;
+use leasehold_tests::topology::{Kubernetes, S3};
 use tokio::time::sleep;
 
 use crate::common::patient;
 
-const TTL: Duration = Duration::from_secs(5);
+const TTL: Duration = Duration::from_secs(10);
 
 /// These stores round an age down by up to two seconds.
-const OVERDUE: Duration = Duration::from_secs(8);
+const OVERDUE: Duration = Duration::from_secs(13);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: it waits for longer than a TTL"]
 async fn a_late_renewal_brings_back_no_old_token_on_a_bucket() {
-    let (server, folder) = shared::s3();
-    let config = bucket::Config::from_url(&server.url_at(server.address(), &folder)).unwrap();
-    renew_late(async |machine| {
-        let store = bucket::Bucket::connect(config.clone().with_machine(machine));
-        patient().build(store.await.unwrap()).unwrap()
-    })
-    .await;
+    renew_late(S3::start().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: it waits for longer than a TTL"]
 async fn a_late_renewal_brings_back_no_old_token_on_kubernetes() {
-    let (server, namespace) = shared::kubernetes();
-    let url = server.url_at(server.address(), &namespace);
-    let config = kubernetes::Config::from_url(&url).unwrap();
-    renew_late(async |machine| {
-        let store = kubernetes::Kubernetes::connect(config.clone().with_machine(machine));
-        patient().build(store.await.unwrap()).unwrap()
-    })
-    .await;
+    renew_late(Kubernetes::start().await).await;
 }
 
-async fn renew_late(connect_on: impl AsyncFn(&str) -> Client) {
-    let mut clients = Vec::new();
-    for machine in ["holder", "first", "renewer", "second"] {
-        clients.push(connect_on(machine).await);
-    }
-    let [holder, first, renewer, second] = &clients[..] else {
-        unreachable!()
-    };
+/// Each client is on another machine.
+async fn renew_late(store: impl Topology) {
+    let connect = async || patient().build(store.connect().await).unwrap();
+    let (holder, renewer) = (connect().await, connect().await);
+    let (first, second) = (connect().await, connect().await);
     let join_and_leave = async |client: &Client| {
         let permit = client.semaphore("pool", 3).acquire().await.unwrap();
         let token = permit.fencing_token();
@@ -58,8 +40,8 @@ async fn renew_late(connect_on: impl AsyncFn(&str) -> Client) {
     let pool = holder.semaphore("pool", 3).with_ttl(TTL);
     let lease = pool.acquire().await.unwrap().into_lease().await.unwrap();
     sleep(OVERDUE).await;
-    let token = join_and_leave(first).await;
+    let token = join_and_leave(&first).await;
     let renewed = renewer.renew(&lease, TTL).await;
-    assert!(join_and_leave(second).await > token);
+    assert!(join_and_leave(&second).await > token);
     assert_eq!(renewed.unwrap_err().kind(), ErrorKind::Lost);
 }

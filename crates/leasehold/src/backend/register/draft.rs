@@ -85,10 +85,10 @@ impl<R: Register> Shared<R> {
         Ok((known, age))
     }
 
-    /// The greatest token that no new holder of `known` may get.
-    pub(super) fn base(&self, known: &Known<R::Version>) -> u64 {
+    /// The greatest token that no new holder may get when `commands` run on `known`.
+    pub(super) fn base(&self, known: &Known<R::Version>, commands: &[Command]) -> u64 {
         let may_be_restored = self.properties.keeps_free_values;
-        let stale = may_be_restored.then(|| stale_token(known));
+        let stale = may_be_restored.then(|| stale_token(known, commands));
         self.register.base().max(stale.flatten().unwrap_or(0))
     }
 

@@ -80,7 +80,7 @@ impl<R: Register> Shared<R> {
                     self.observe_holds(name, &known);
                     let conditions = self.conditions();
                     let mut clocks = self.clocks();
-                    let base = self.base(&known);
+                    let base = self.base(&known, &round.commands);
                     clocks.grace = self.grace(&round.commands);
                     (self.names).at(name, |it| round.apply(it, known, base, &conditions, clocks))
                 }

@@ -13,7 +13,7 @@ use std::{
 use leasehold_core::{
     Instant, Mode, Name, Owner,
     entry::{Entry, Member},
-    register::{Age, Draft, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
+    register::{Age, Command, Draft, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
 };
 
 use crate::sync::Mutex;
@@ -196,7 +196,7 @@ impl Observation {
 }
 
 /// The selected members have lost the lock and may not know it yet, so the name stays closed until
-/// they expire. A shared minimum hold, under which nobody works, is only marked for [`stale_token`].
+/// they expire. A shared line that is `kept` already is only marked for [`stale_token`].
 pub(crate) fn evict(value: &mut Value, is_selected: fn(&Member) -> bool) {
     let members = &mut value.entry.members;
     for it in members.iter_mut().filter(|it| is_selected(it)) {
@@ -217,8 +217,9 @@ pub(crate) fn evict(value: &mut Value, is_selected: fn(&Member) -> bool) {
 /// The newest token that may come from a backup, so that nobody should inherit it: all who have it
 /// seem expired by the wall clocks, or [`evict`] or [`keep_passed_over`] has marked it.
 ///
-/// It counts even behind a newer token, because that one's holder may leave in the same write.
-pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
+/// It counts even behind a newer token, because that one's holder may leave in the same write. A
+/// holder that one of `commands` renews is alive, so no write both renews a lease and passes it over.
+pub(super) fn stale_token<V>(known: &Known<V>, commands: &[Command]) -> Option<u64> {
     let Value { entry, stamps, .. } = &known.value;
     let is_marked = |it: &Member| stamps.get(&it.owner).is_some_and(|it| it.seemed_over);
     let seems_expired = |it: &Member| {
@@ -227,16 +228,24 @@ pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
                 .age
                 .is_some_and(|age| it.expires - WRITTEN <= age.claimed)
     };
-    let live = entry.members.iter().filter(|it| !seems_expired(it));
+    let is_renewed = |member: &Member| {
+        use Command::{Annotate, Detach, Renew};
+        let renews = |command: &Command| {
+            matches!(command, Renew(it) | Detach(it) | Annotate(it, _)
+                if it.owner == member.owner && it.token == member.token)
+        };
+        !member.kept && commands.iter().any(renews)
+    };
+    let live = (entry.members.iter()).filter(|it| !seems_expired(it) || is_renewed(it));
     let in_use: HashSet<_> = live.map(|it| it.token).collect();
     let is_stale = |it: &&Member| !in_use.contains(&it.token) || it.kept && is_marked(it);
     let stale = entry.members.iter().filter(is_stale);
     stale.map(|it| it.token.get()).max()
 }
 
-/// If `draft` has drawn a new token beside members with a [`stale_token`], stores those as `kept` and
-/// marks them. Otherwise a late renewal would make their token current again, and once the new
-/// holder has left, the next one would inherit it.
+/// If `draft` has drawn a new token because of a [`stale_token`], stores the members with older ones as
+/// `kept` and marks them. Otherwise a late renewal would make their token current again, and once the
+/// new holder has left, the next one would inherit it.
 ///
 /// They keep their mode and their expiry, because the wall clocks may have jumped while they work.
 pub(super) fn keep_passed_over<V>(draft: &mut Draft<V>) {

@@ -208,7 +208,7 @@ impl<R: Register> Shared<R> {
             let draft = |((request, command), known): ((&Request, _), _)| {
                 let conditions = self.conditions();
                 let clocks = self.clocks();
-                let base = self.base(&known);
+                let base = self.base(&known, from_ref(command));
                 let draft = self.names.at(&request.name, |it| {
                     it.draft(known, from_ref(command), base, &conditions, clocks)
                 });

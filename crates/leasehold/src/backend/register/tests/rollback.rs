@@ -166,6 +166,17 @@ async fn a_reader_inherits_no_token_from_an_old_backup() {
     assert_eq!(try_lock(&second, 3, Mode::Read).await.unwrap().token, token);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_write_that_renews_an_overdue_reader_does_not_pass_it_over() {
+    let (cells, [old, new, _]) = machines(Some(TTL * 2));
+    let overdue = try_lock(&old, 1, Mode::Read).await.unwrap();
+    advance(TTL * 2).await;
+    let (joined, is_renewed) = tokio::join!(try_lock(&new, 2, Mode::Read), renews(&new, &overdue));
+    assert_eq!(cells.0.lock().unwrap().writes, 2, "they share a write");
+    assert!(is_renewed && renews(&new, &overdue).await);
+    assert_eq!(joined.unwrap().token, overdue.token);
+}
+
 /// A job's record that is not `kept` stands for a run that has not ended.
 #[tokio::test(start_paused = true)]
 async fn a_reader_that_is_passed_over_is_kept_unless_it_belongs_to_a_job() {
