@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{ClientId, FencingToken, Name, Owner, Reclaim};
+use leasehold_core::{ClientId, FencingToken, Mode, Name, Owner, Reclaim};
 
 /// Tells a store what a client has in it. It does not keep the client alive.
 #[derive(Clone)]
@@ -41,8 +41,7 @@ pub enum Demand {
 /// What a [final release](ClientHandle::final_release) ends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FinalRelease {
-    /// It is a reader or a permit that was granted.
-    pub(crate) is_shared: bool,
+    pub(crate) mode: Mode,
     /// How long the store would keep it at most.
     pub(crate) lifetime: Duration,
 }

@@ -54,7 +54,7 @@ impl Owners for Shared {
         let lifecycle = &inner.lifecycle;
         let is_final = matches!(lifecycle.phase(), Phase::Releasing(_)) && !inner.was_handed_over;
         is_final.then(|| FinalRelease {
-            is_shared: lifecycle.terms().mode.is_shared() && lifecycle.token() != FencingToken::MAX,
+            mode: lifecycle.terms().mode,
             lifetime: lifecycle.lease().longest().get(),
         })
     }

@@ -11,7 +11,7 @@ use leasehold_testkit::{
 use leasehold_tests::sim_register::Profile;
 use tokio::time::{Instant, sleep};
 
-use super::scene::{SECOND, Scene, enqueue};
+use super::scene::{MILLISECOND, SECOND, Scene, enqueue};
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -103,6 +103,23 @@ async fn a_repeat_that_fails_is_sent_again() {
     }
 }
 
+/// It comes in the first one's grace period, during the repeats, and after them.
+#[tokio::test(start_paused = true)]
+async fn a_second_failover_has_the_releases_repeated_again() {
+    for delay in [SECOND, GracePeriod::LENGTH + 3 * MILLISECOND, 2 * SOON] {
+        for scene in scenes() {
+            let [holder, rival, _] = clients(&scene).await;
+            let guard = holder.lock("a").with_ttl(LONG).acquire().await.unwrap();
+            let (first, second) = (scene.archive.standby(), scene.archive.standby());
+            guard.release().await.unwrap();
+            scene.archive.promote(first);
+            sleep(delay).await;
+            scene.archive.promote(second);
+            assert!(time_to_lock(&rival, "a").await < SOON, "{delay:?}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_repeated_release_keeps_a_minimum_hold_until_its_end() {
     for scene in scenes() {
@@ -129,7 +146,8 @@ async fn a_repeated_release_keeps_a_minimum_hold_until_its_end() {
 /// A queue delivers its message twice, and the failover has made the lease in it valid again.
 #[tokio::test(start_paused = true)]
 async fn the_release_of_a_lease_that_was_handed_over_is_not_repeated() {
-    for (scene, adopts) in scenes().zip([false, true].into_iter().cycle()) {
+    let cases = |adopts| scenes().map(move |scene| (scene, adopts));
+    for (scene, adopts) in [false, true].into_iter().flat_map(cases) {
         let [first, second, rival] = clients(&scene).await;
         let guard = first.lock("a").acquire().await.unwrap();
         let lease = guard.into_lease().await.unwrap();
@@ -140,7 +158,7 @@ async fn the_release_of_a_lease_that_was_handed_over_is_not_repeated() {
         }
         .unwrap();
         scene.archive.promote(standby);
-        // The repeats of the first client begin after the adoption.
+        // The repeats of the first client begin after this renewal.
         let lease = second.renew(&lease, LONG).await.unwrap();
         sleep(SOON).await;
         assert!(rival.lock("a").try_acquire().await.was_busy());

@@ -3,6 +3,7 @@
 use leasehold::Guard;
 use leasehold_testkit::{
     UnlessBusy,
+    conformance::client::waiters,
     proxy::Proxy,
     servers::{Data, RedisServer},
 };
@@ -65,19 +66,15 @@ async fn a_released_mutex_is_free_after_a_crash() {
 async fn a_waiter_that_has_left_is_gone_after_a_crash() {
     let mut server = snapshotting().await;
     let client = connect(&server.url()).await;
-    let hold = async |name| client.lock(name).with_ttl(LONG).acquire().await.unwrap();
-    let guards = [hold("a").await, hold("b").await];
-    let served = enqueue(&client, client.lock("a")).await;
-    let withdrawn = enqueue(&client, client.lock("b")).await;
+    let lock = client.lock("a").with_ttl(LONG);
+    let guard = lock.acquire().await.unwrap();
+    let served = enqueue(&client, lock.clone()).await;
+    let withdrawn = tokio::spawn(async move { lock.acquire().await });
+    waiters(&client, "a", 2).await;
     server.cli(&["SAVE"]);
+    guard.release().await.unwrap();
     withdrawn.abort();
-    until("it has withdrawn", async || {
-        client.inspect("b").await.unwrap().waiters.is_empty()
-    })
-    .await;
-    for guard in guards {
-        guard.release().await.unwrap();
-    }
+    waiters(&client, "a", 0).await;
     served.await.unwrap().release().await.unwrap();
     let has_handed_on = |server: &RedisServer| {
         let commands = server.cli(&["INFO", "commandstats"]);
@@ -85,11 +82,12 @@ async fn a_waiter_that_has_left_is_gone_after_a_crash() {
     };
     assert!(has_handed_on(&server));
     server.restart(Data::Kept);
-    until("the names are free", async || {
-        server.cli(&["EXISTS", "lock:a", "lock:b"]).trim() == "0"
+    until("the name is free", async || {
+        server.cli(&["EXISTS", "lock:a"]).trim() == "0"
     })
     .await;
     assert!(!has_handed_on(&server));
+    assert_eq!(server.cli(&["KEYS", "*~queue:*"]).trim(), "");
 }
 
 /// The crash makes the lease valid again, and another process may rely on it.

@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use leasehold_core::{Instant, Name, Owner};
+use leasehold_core::{Instant, Name, Owner, Released};
 
 use super::clients::Clients;
 use crate::sync::Mutex;
@@ -33,11 +33,10 @@ pub(crate) struct Repeat {
 
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
-    /// The releases of readers and permits, which the many others must not displace. On Redis, a new
-    /// reader or permit would join a restored one, and get its old token.
+    /// On Redis, a new reader or permit would join a restored one, and get its old token.
     pub(crate) shared: Ring,
-    /// The releases of mutexes, and all withdrawals.
-    pub(crate) others: Ring,
+    /// Mutexes have a ring of their own, because there are many more of them.
+    pub(crate) exclusive: Ring,
 }
 
 /// The oldest is first.
@@ -55,14 +54,22 @@ impl Release {
 }
 
 impl Releases {
-    /// Remembers a `release` that the store has answered by `now`, if it may be repeated.
-    pub(crate) fn note(&self, release: Release, clients: &Clients, now: Instant) {
+    /// Remembers a `release` that has got its `answer` by `now`, if it may be repeated.
+    pub(crate) fn note(
+        &self,
+        mut release: Release,
+        answer: Released,
+        clients: &Clients,
+        now: Instant,
+    ) {
         let Some(lease) = clients.final_release(&release.owner) else {
             return;
         };
-        let ring = match lease.is_shared {
+        // A restored row can understate how long its lock was held, and so begin the hold again.
+        release.min_hold.take_if(|_| answer == Released::Released);
+        let ring = match lease.mode.is_shared() {
             true => &self.shared,
-            false => &self.others,
+            false => &self.exclusive,
         };
         let mut ring = ring.0.lock();
         if ring.len() == REMEMBERED {
@@ -81,7 +88,7 @@ impl Ring {
     pub(crate) fn repeats(&self, now: Instant) -> Vec<Repeat> {
         let mut repeats = Vec::from_iter(self.0.lock().iter().rev().cloned());
         for it in &mut repeats {
-            // A restored row can understate how long its lock was held, and so begin the hold again.
+            // It counts from the grant, so it has certainly ended by then.
             (it.release.min_hold).take_if(|hold| it.answered.after(*hold) <= now);
         }
         repeats

@@ -61,7 +61,7 @@ impl Redis {
                 released = Box::pin(self.give_up_any(cx, name, owner, min_hold)).await?;
             }
             let release = Release::new(name, owner, min_hold);
-            (recovery.releases).note(release, clients, self.config.clock.now());
+            (recovery.releases).note(release, released, clients, self.config.clock.now());
         }
         self.forget(owner).await;
         Ok(released)

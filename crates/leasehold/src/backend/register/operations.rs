@@ -152,7 +152,12 @@ impl<R: Register> Backend for RegisterStore<R> {
                 clock,
                 ..
             } = &*self.shared;
-            releases.note(Release::new(name, owner, min_hold), clients, clock.now());
+            releases.note(
+                Release::new(name, owner, min_hold),
+                released,
+                clients,
+                clock.now(),
+            );
             Ok(released)
         })
     }

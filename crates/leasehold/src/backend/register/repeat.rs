@@ -7,6 +7,8 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashSet},
+    future::pending,
+    mem,
     sync::Arc,
     time::Duration,
 };
@@ -26,34 +28,38 @@ use crate::{
     task::JoinSet,
 };
 
-/// The pauses before the attempts for one name, in seconds.
-const PAUSES: [u64; 4] = [0, 1, 2, 4];
+/// The pause before the names that have failed are tried again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// After this time, the rest waits for the next reconnect, so that an idle client comes to rest.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 impl<R: Register> Shared<R> {
-    /// Repeats the releases once for each grace period. Never returns.
+    /// Repeats the releases once for each new grace period. Never returns.
     pub(super) async fn repeat_after_failovers(self: &Arc<Self>) {
-        let mut finished = None;
+        let mut finished = self.register.grace_period();
         loop {
-            self.reconnected.notified().await;
             let period = self.register.grace_period();
-            if period == finished {
-                continue;
-            }
-            if let Some(grace) = self.grace(&[]) {
-                self.clock.sleep_until(grace.end).await;
-            }
-            match self.repeat_releases().await {
-                Ok(()) => finished = period,
-                Err(failure) => tracing::debug!(%failure, "the releases are not repeated yet"),
-            }
+            let repeat = async {
+                if period != finished {
+                    if let Some(grace) = self.grace(&[]) {
+                        self.clock.sleep_until(grace.end).await;
+                    }
+                    if (self.clock.within(TIME_LIMIT, self.repeat_releases()).await).is_some() {
+                        finished = period;
+                    }
+                }
+                pending().await
+            };
+            tokio::select! { biased; () = self.reconnected.notified() => {} () = repeat => {} }
         }
     }
 
     /// It includes the leases that have expired since. A process on another machine cannot know that,
     /// and would wait for them once more.
-    async fn repeat_releases(self: &Arc<Self>) -> Result<(), Failure> {
+    async fn repeat_releases(self: &Arc<Self>) {
         let mut by_name = BTreeMap::<Name, Vec<Repeat>>::new();
-        for ring in [&self.releases.shared, &self.releases.others] {
+        for ring in [&self.releases.shared, &self.releases.exclusive] {
             for it in ring.repeats(self.clock.now()) {
                 by_name.entry(it.release.name.clone()).or_default().push(it);
             }
@@ -62,31 +68,26 @@ impl<R: Register> Shared<R> {
         let mut names = Vec::from_iter(by_name);
         names
             .sort_by_cached_key(|(_, repeats)| Reverse(repeats.iter().map(|it| it.answered).max()));
-        for some in names.chunks(self.background_concurrency()) {
-            let tasks = (some.iter().cloned())
-                .map(|(name, repeats)| Arc::clone(self).repeat_with_retries(name, repeats));
-            let results = JoinSet::from_iter(tasks).join_all().await;
-            results.into_iter().collect::<Result<(), _>>()?;
-        }
-        Ok(())
-    }
-
-    /// Fails only if the store is unavailable. Any other failure is this name's own.
-    async fn repeat_with_retries(
-        self: Arc<Self>,
-        name: Name,
-        repeats: Vec<Repeat>,
-    ) -> Result<(), Failure> {
-        let mut result = Ok(());
-        for pause in PAUSES.map(Duration::from_secs) {
-            self.clock.sleep_until(self.clock.now().after(pause)).await;
-            let attempt = || self.release_restored(&name, &repeats);
-            result = activity::track(self.activity.as_slice(), attempt).await;
-            if !result.as_ref().is_err_and(Failure::is_transient) {
-                return Ok(());
+        let attempt = |(name, repeats): (Name, Vec<Repeat>)| {
+            let shared = Arc::clone(self);
+            async move {
+                let send = || shared.release_restored(&name, &repeats);
+                let failure = activity::track(shared.activity.as_slice(), send)
+                    .await
+                    .err()?;
+                tracing::debug!(%name, %failure, "the releases could not be repeated");
+                failure.is_transient().then_some((name, repeats))
+            }
+        };
+        while !names.is_empty() {
+            for some in mem::take(&mut names).chunks(self.background_concurrency()) {
+                let attempts = JoinSet::from_iter(some.iter().cloned().map(attempt));
+                names.extend(attempts.join_all().await.into_iter().flatten());
+            }
+            if !names.is_empty() {
+                self.clock.sleep_until(self.clock.now().after(PAUSE)).await;
             }
         }
-        result
     }
 
     /// Sends those `repeats` whose owners hold `name` or wait for it. One read is enough, because an

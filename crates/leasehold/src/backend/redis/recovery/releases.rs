@@ -39,9 +39,9 @@ impl Connection {
         let config = &self.grace.config;
         let clock = &config.clock;
         let shared = unexpired(&releases.shared, clock.now());
-        let others = unexpired(&releases.others, clock.now());
+        let exclusive = unexpired(&releases.exclusive, clock.now());
         // A client that only reads must not begin the period.
-        if shared.is_empty() && others.is_empty() {
+        if shared.is_empty() && exclusive.is_empty() {
             return Ok(());
         }
         let period = self.grace_period().await?;
@@ -55,7 +55,7 @@ impl Connection {
         if let Some(period) = period {
             clock.sleep_until(period.end).await;
         }
-        for releases in others.chunks(IN_FLIGHT) {
+        for releases in exclusive.chunks(IN_FLIGHT) {
             // Few have been restored, and reading two keys costs the server far less than a script.
             let mut reads = Pipeline::new();
             for release in releases {
