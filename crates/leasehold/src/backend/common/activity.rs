@@ -277,7 +277,7 @@ pub(super) mod tests {
     use leasehold_core::{ClientId, Name, Owner, Reclaim};
 
     use super::*;
-    use crate::backend::Owners;
+    use crate::backend::{FinalRelease, Owners};
 
     impl Owners for Mutex<Demand> {
         fn demand(&self) -> Demand {
@@ -289,6 +289,10 @@ pub(super) mod tests {
         }
 
         fn reclaim(&self, _: &Owner, _: bool) -> Option<(Name, Reclaim)> {
+            None
+        }
+
+        fn final_release(&self, _: &Owner) -> Option<FinalRelease> {
             None
         }
     }
