@@ -98,7 +98,7 @@ impl Telemetry {
             }
             Blocker::OwnGuard => {
                 " for a lock that this client holds: the holder is slow, or is blocked by its \
-                 waiters (a nested acquire, or a full thread pool)"
+                 waiters (a nested acquire, an open transaction, or a full thread pool)"
             }
             Blocker::Other => "",
         };
