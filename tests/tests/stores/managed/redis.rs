@@ -9,7 +9,11 @@ use std::{
 };
 
 use leasehold::{ErrorKind, Guard, backend::health::Verdict};
-use leasehold_testkit::{UnlessBusy, proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::{
+    UnlessBusy,
+    proxy::Proxy,
+    servers::{Data, RedisServer},
+};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream, tcp::OwnedReadHalf},
@@ -309,6 +313,33 @@ async fn a_client_gets_locks_again_although_the_script_cache_stays_hidden() {
     server.cli(&["SCRIPT", "FLUSH"]);
     is_failing.store(true, SeqCst);
     cycle(&lock).await;
+}
+
+#[tokio::test]
+async fn a_restart_behind_a_proxy_that_then_hides_the_script_cache_begins_a_period() {
+    let (mut server, is_failing) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
+    let switch = Arc::clone(&is_failing);
+    let url = speaking(&server, move |command| {
+        if ["INFO", "HELLO"].contains(&&*command[0])
+            || command[0] == "SCRIPT" && switch.load(SeqCst)
+        {
+            refuse(command, "ERR unknown command");
+        }
+    });
+    let url = url.await + "?grace=1m";
+    // The second client finds the epoch key, and so never runs its script.
+    cycle(&connect(&url).await.lock("a")).await;
+    let lock = connect(&url).await.lock("a");
+    cycle(&lock).await;
+    is_failing.store(true, SeqCst);
+    server.restart(Data::Lost);
+    let is_in_period = async || {
+        let error = lock.try_acquire().await.unwrap_err();
+        error.to_string().contains("has restarted")
+    };
+    tokio::time::timeout(SOON, async { while !is_in_period().await {} })
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -151,6 +151,10 @@ impl Grace {
             recovery.expect_grace(now.after(config.grace));
             this.is_rolled_back.send_replace(true);
         } else if let Some(epoch) = epoch.filter(|it| !is_foreign(it)) {
+            // A proxy hides the run id from the handshake, and the script must recognize a successor.
+            if this.last_known(slot).is_none() {
+                this.set_process(slot, epoch.run().map(Into::into));
+            }
             // That saves the script's round trip.
             this.set_knowledge(Knowledge::Read(epoch.clone()));
         }
