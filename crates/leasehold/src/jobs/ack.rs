@@ -99,9 +99,8 @@ impl<'a> Entries<'a> {
             .filter_map(Stored::miss)
             .find(|it| it.unconfirmed);
         let acknowledged = self.delay_ack().map(|ack| {
-            let pauses = self.notes.iter().filter(|it| it.pause().is_some());
-            let due = pauses.chain([ack]).map(|it| it.entry.plan.due()).max();
-            match due >= now.checked_sub(ack.entry.plan.grace.unwrap_or_default()) {
+            let due = ack.entry.plan.due().max(self.postponed_to(ack));
+            match due + ack.entry.plan.grace.unwrap_or_default() >= now {
                 true => JobAbsence::Acknowledged(ack.ack()),
                 false => JobAbsence::Overdue,
             }

@@ -133,8 +133,10 @@ impl<'a> Entries<'a> {
     /// they do not.
     pub(super) fn postponed_to(&self, call: &Stored<'_>) -> Duration {
         let plan = &call.entry.plan;
+        // A period obeys no pause. An acknowledgement does not store its job's schedule.
+        let obeys_pauses = plan.cron.is_some() || call.acked_gap().is_some();
         let postpone = |due: &Duration| {
-            let excuses = |it: JobPause| plan.cron.is_some() && it.excuses(UNIX_EPOCH + *due);
+            let excuses = |it: JobPause| obeys_pauses && it.excuses(UNIX_EPOCH + *due);
             let notes = self
                 .notes
                 .iter()

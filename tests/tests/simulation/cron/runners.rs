@@ -76,7 +76,16 @@ async fn a_lost_record_is_unconfirmed_until_it_is_acknowledged_or_the_job_runs()
                 fleet.absence().await,
                 Some(JobAbsence::Acknowledged(_))
             ));
-            fleet.at(MINUTE * 216).await;
+            // A pause excuses only the runs that it skips.
+            let (operator, cron) = (
+                fleet.at(MINUTE * 216).await,
+                Cron::new("@hourly", "UTC").unwrap(),
+            );
+            operator
+                .pause_job("job", Some(&cron), MINUTE, "ops")
+                .await
+                .unwrap();
+            fleet.at(MINUTE * 218).await;
             assert_eq!(fleet.absence().await, Some(JobAbsence::Overdue));
             assert_eq!(fleet.ack().await.unwrap().misses[0].1.count, 1);
             assert_ne!(fleet.absence().await, Some(JobAbsence::Overdue));
