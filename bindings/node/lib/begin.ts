@@ -54,6 +54,7 @@ async function lend(connection: Queryable, body: Body): Promise<void> {
   const view = new Proxy(connection, {
     get: (_, key) => Reflect.get(ownerOf(key), key),
     set: (_, key, value) => Reflect.set(ownerOf(key), key, value),
+    defineProperty: (_, key, property) => Reflect.defineProperty(ownerOf(key), key, property),
   })
   try {
     await body(view)

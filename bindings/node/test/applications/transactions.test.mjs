@@ -99,9 +99,12 @@ test('work that patches and restores tx.query leaves the connection usable', asy
     const send = tx.query
     tx.query = (sql) => sent.push(sql) && send(sql)
     await tx.query('UPDATE accounts SET balance = 2')
+    const value = (sql) => sent.push(sql) && send(sql)
+    Object.defineProperty(tx, 'query', { value, configurable: true, writable: true })
+    await tx.query('SELECT 1')
     tx.query = send
   })
-  assert.equal(sent.length, 1)
+  assert.equal(sent.length, 2)
   assert.deepEqual(await query(db, 'SELECT balance FROM accounts'), [{ balance: 2 }])
 })
 
