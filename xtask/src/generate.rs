@@ -62,7 +62,13 @@ fn table(backends: &Value) -> Result<String> {
 }
 
 /// Fields without a row: the column's heading, and capabilities that only the driver needs.
-const UNLISTED: &[&str] = &["name", "fresh_owners", "reuses_keys", "max_ttl"];
+const UNLISTED: &[&str] = &[
+    "name",
+    "fresh_owners",
+    "reuses_keys",
+    "shared_renewals_race",
+    "max_ttl",
+];
 
 const MEANINGS: &[(&str, &str)] = &[
     ("networked", "multiple machines"),

@@ -195,11 +195,8 @@ impl Shared {
         event: Event,
     ) -> Result<(), Refusal> {
         let mut inner = state.lock();
-        if matches!(
-            (event, inner.lifecycle.phase()),
-            (Event::CallerGone, Phase::Done)
-        ) && inner.held_since.is_none()
-        {
+        let is_done = matches!(inner.lifecycle.phase(), Phase::Done) && inner.held_since.is_none();
+        if is_done && matches!(event, Event::CallerGone) {
             // Every released guard comes here, and reading the clock would be most of its cost.
             return Ok(());
         }

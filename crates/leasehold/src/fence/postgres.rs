@@ -63,6 +63,7 @@ pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
 ///
 /// The lock is released in the background. The transaction is rolled back, unless its commit was
 /// already sent.
+#[allow(clippy::future_not_send)] // it is `Send` if its arguments are
 pub async fn transaction<L, T, E, F>(lock: &L, client: &mut Client, work: F) -> Result<T, E>
 where
     L: Lockable,

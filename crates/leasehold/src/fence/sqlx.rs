@@ -84,6 +84,7 @@ where
 ///
 /// The lock is released in the background. The transaction is rolled back, unless its commit was
 /// already sent.
+#[allow(clippy::future_not_send)] // it is `Send` if its arguments are
 pub async fn transaction<L, DB, T, E, F>(lock: &L, pool: &Pool<DB>, work: F) -> Result<T, E>
 where
     L: Lockable,

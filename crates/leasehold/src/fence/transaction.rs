@@ -77,6 +77,7 @@ pub(super) struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
+    #[allow(clippy::future_not_send)] // it is `Send` if its arguments are
     pub(super) async fn acquire(lock: &'a impl Lockable) -> crate::Result<Self> {
         let (client, request) = lock.request();
         Ok(Self {

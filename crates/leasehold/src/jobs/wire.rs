@@ -264,8 +264,9 @@ impl Entry {
         self.hold.unwrap_or(self.plan.retention())
     }
 
-    pub(super) fn label(&self) -> Label {
-        let kind = match self.kind {
+    /// The label's word for the kind of entry.
+    const fn word(&self) -> &'static str {
+        match self.kind {
             Kind::Heartbeat if self.overlaps => "working",
             Kind::Started if self.overlaps => "overlapping",
             Kind::Ended(JobOutcome::Succeeded) if self.overlaps => "completed",
@@ -287,7 +288,11 @@ impl Entry {
             Kind::Note(Note::Contested { .. }) => "contested",
             Kind::Note(Note::Exited) => "exited",
             Kind::Note(Note::Failed) => "failure",
-        };
+        }
+    }
+
+    pub(super) fn label(&self) -> Label {
+        let kind = self.word();
         let (plan, token) = (&self.plan, self.token.get());
         let time = |span| millis(span).min(MAX_MILLIS);
         let [start, elapsed, period, lag] =
@@ -349,20 +354,19 @@ impl Entry {
         let value = |key: &str| field(&fields, key);
         let number = |key: &str| value(key)?.parse::<u64>().ok();
         let time = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
+        let has = |flag| fields.contains(&flag);
         let gap = || {
             Some(Gap {
                 count: value("count=")?.parse().ok()?,
                 first: time("first=")?,
                 last: time("last=")?,
-                unconfirmed: fields.contains(&"unconfirmed"),
+                unconfirmed: has("unconfirmed"),
             })
         };
         let kind = match fields[..] {
             [VERSION, "alive" | "working", ..] => Kind::Heartbeat,
             [VERSION, "started" | "overlapping", ..] => Kind::Started,
-            [VERSION, "succeeded", ..] if fields.contains(&"detached") => {
-                Kind::Ended(JobOutcome::Started)
-            }
+            [VERSION, "succeeded", ..] if has("detached") => Kind::Ended(JobOutcome::Started),
             [VERSION, "succeeded" | "completed", ..] => Kind::Ended(JobOutcome::Succeeded),
             [VERSION, "crashed", ..] => Kind::Ended(JobOutcome::Crashed),
             [VERSION, "failed", ..] => Kind::Ended(JobOutcome::Failed),
@@ -370,7 +374,7 @@ impl Entry {
             [VERSION, "unstarted", ..] => Kind::Unstarted,
             [VERSION, "missed" | "unconfirmed", ..] => Kind::Note(Note::Missed(gap()?)),
             [VERSION, "acked", ..] => Kind::Note(Note::Acknowledged(match time("of=") {
-                Some(start) if fields.contains(&"open") => Subject::Crash(start),
+                Some(start) if has("open") => Subject::Crash(start),
                 Some(start) => Subject::Entry(start),
                 None => Subject::Gap(gap()?),
             })),
@@ -400,13 +404,13 @@ impl Entry {
                 grace: time("grace="),
                 cron: ScheduleId::parse(&fields),
                 occurrence: time("occurrence="),
-                unaligned: fields.contains(&"unaligned"),
-                manual: fields.contains(&"manual") || fields.contains(&"now"),
+                unaligned: has("unaligned"),
+                manual: has("manual") || has("now"),
             },
             elapsed: time("elapsed=")?,
             lag: time("lag=").unwrap_or_default(),
             status: value("status=").and_then(|it| it.parse().ok()),
-            revoked: fields.contains(&"revoked"),
+            revoked: has("revoked"),
             overlaps: matches!(
                 fields[1],
                 "working" | "overlapping" | "completed" | "crashed"

@@ -1,5 +1,10 @@
 //! A SQL standby takes over that still shows holders and waiters which have left.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "tokio's clock is the simulation's true time"
+)]
+
 use std::time::Duration;
 
 use leasehold::{Client, HolderKind};

@@ -60,7 +60,7 @@ pub(super) fn jobs<'a>(
     }
     for gone in gone {
         let job = all.entry(&gone.0.name).or_default();
-        job.gone = Some(gone).filter(|_| !job.is_damaged);
+        job.gone = (!job.is_damaged).then_some(gone);
     }
     for (name, absence) in absent {
         let job = all.entry(name).or_default();
