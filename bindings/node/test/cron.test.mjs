@@ -32,9 +32,10 @@ test('a record reports missed occurrences', async (locks) => {
   await locks.cron('job', hourly, { timezone: 'UTC', record: true }).run(() => {})
   const [{ missed, lastMiss, lastRun }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [true, { count: 2, last: new Date(at.getTime() - HOUR) }])
+  const plain = { unconfirmed: false, acknowledgedAt: null, acknowledgedBy: null }
   assert.deepEqual((await locks.jobHistory('job')).slice(0, 2), [
-    { dueAt: at, run: lastRun, miss: null },
-    { dueAt: new Date(at.getTime() - 2 * HOUR), run: null, miss: lastMiss },
+    { dueAt: at, run: lastRun, miss: null, ...plain },
+    { dueAt: new Date(at.getTime() - 2 * HOUR), run: null, miss: lastMiss, ...plain },
   ])
   await locks.cron('other', hourly, { timezone: 'UTC', record: true }).run(() => {})
   const verdicts = (await locks.jobs()).map((it) => it.healthy)

@@ -320,10 +320,10 @@ async fn a_restart_behind_a_proxy_that_then_hides_the_script_cache_begins_a_peri
     let (mut server, is_failing) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
     let switch = Arc::clone(&is_failing);
     let url = speaking(&server, move |command| {
-        if ["INFO", "HELLO"].contains(&&*command[0])
-            || command[0] == "SCRIPT" && switch.load(SeqCst)
-        {
-            refuse(command, "ERR unknown command");
+        if command[0] == "INFO" {
+            refuse(command, "ERR command 'INFO' is not allowed");
+        } else if command[0] == "SCRIPT" && switch.load(SeqCst) {
+            refuse(command, "ERR all responses not same");
         }
     });
     let url = url.await + "?grace=1m";

@@ -70,7 +70,7 @@ async fn a_new_server_pauses_at_its_first_lock_and_says_why() {
     assert!(began.elapsed() > Duration::from_millis(2900));
     short.unwrap().check().unwrap();
     drop(plain.unwrap());
-    assert_eq!(log().matches("?grace=0").count(), 1, "{}", log());
+    assert_eq!(log().matches("locks pause").count(), 1, "{}", log());
 
     for options in ["", "?prefix=other:", "/3"] {
         for login in ["", APP] {

@@ -207,7 +207,7 @@ async fn waits_that_use_half_of_their_limit_succeed_in_order_behind_a_long_hold(
     let permit = Mode::permits(3, 1).unwrap();
     for (modes, wait) in [
         ([Mode::Exclusive; 2], 7),
-        ([permit; 2], 9),
+        ([permit; 2], 10),
         ([Mode::Read, Mode::Exclusive], 7),
     ] {
         let mut scene = Scene::new(32);
