@@ -72,7 +72,8 @@ impl<'a> Minutely<'a> {
 
     fn miss(&self, count: u32, last: i64) -> Value {
         let last = UNIX_EPOCH + Duration::from_secs((self.origin + last * 60).unsigned_abs());
-        json!({ "count": count, "last": humantime::format_rfc3339_millis(last).to_string() })
+        let last = humantime::format_rfc3339_millis(last).to_string();
+        json!({ "count": count, "last": last, "unconfirmed": false })
     }
 }
 
@@ -297,7 +298,9 @@ fn share_a_job(new: &Store) {
             hosts[1].miss(1, 3)
         };
         assert_eq!(record(new)["last_miss"], missed);
-        assert_eq!(read(old, 0, "job")["last_miss"], missed);
+        for key in ["count", "last"] {
+            assert_eq!(read(old, 0, "job")["last_miss"][key], missed[key]);
+        }
     }
     let listed = finish(&mut host(old, 0, "list"));
     assert!(!listed.stdout.contains("leasehold-"), "{listed:?}");
