@@ -25,6 +25,9 @@ const TIMEOUTS: &[&str] = &[
 
 const NO_SAVEPOINT: &[&str] = &["42000", "leasehold does not exist", "no such savepoint"];
 
+/// MySQL cannot prepare a savepoint, and Prisma prepares every statement.
+const UNPREPARABLE: &[&str] = &["prepared statement protocol"];
+
 const READ: &str = "SELECT fence FROM fences WHERE resource = ?";
 
 /// The transaction of a call that takes a lock, claims, runs the user's work and commits.
@@ -82,7 +85,7 @@ impl LockedTransaction {
             let admitted = self.admit(&session).await;
             admitted.map_err(|stop| self.request.explain(stop))?;
             if matches!(self.request.dialect, Dialect::Mysql | Dialect::Sqlite) {
-                session.run("SAVEPOINT leasehold", Vec::new()).await?;
+                session.fails("SAVEPOINT leasehold", UNPREPARABLE).await?;
             }
             Ok(())
         })
@@ -97,8 +100,16 @@ impl LockedTransaction {
                 Dialect::Postgres => is_open_on_postgres(&session).await?,
                 Dialect::Mysql | Dialect::Sqlite => {
                     let release = "RELEASE SAVEPOINT leasehold";
-                    !session.fails(release, NO_SAVEPOINT).await?
-                        || self.has_committed(&session).await
+                    match session.run(release, Vec::new()).await {
+                        Ok(_) => true,
+                        Err(stop) if stop.mentions(UNPREPARABLE) => {
+                            !self.is_exclusive || self.has_committed(&session).await
+                        }
+                        Err(stop) if stop.mentions(NO_SAVEPOINT) => {
+                            self.has_committed(&session).await
+                        }
+                        Err(stop) => return Err(stop),
+                    }
                 }
                 Dialect::H2 => true,
             };
