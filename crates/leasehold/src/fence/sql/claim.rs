@@ -170,10 +170,9 @@ impl Request {
         let is_autocommit = autocommit != "0";
         let keeps_snapshot = self.check_isolation && level == "REPEATABLE-READ";
         if is_autocommit || keeps_snapshot {
-            let in_progress = &["25001", "while a transaction is in progress", "(1568,"];
             let has_begun = match session.in_transaction() {
                 Some(known) => known,
-                None => (session.fails("SET TRANSACTION READ WRITE", in_progress)).await?,
+                None => is_open_on_mysql(session).await?,
             };
             if !has_begun && is_autocommit {
                 return Err(self.no_transaction().into());
@@ -285,6 +284,12 @@ impl Request {
 /// Some SQLite drivers cannot bind a list to numbered placeholders.
 fn positional(sql: &str) -> String {
     sql.replace("?1", "?").replace("?2", "?")
+}
+
+/// MySQL refuses this statement inside a transaction, and it changes nothing outside one.
+pub(super) async fn is_open_on_mysql(session: &Session) -> Result<bool> {
+    let in_progress = &["25001", "while a transaction is in progress", "(1568,"];
+    (session.fails("SET TRANSACTION READ WRITE", in_progress)).await
 }
 
 pub(super) fn number(column: Option<&Option<String>>) -> Option<i64> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     ATTEMPTS, Dialect, Request, Row, Steps, Stop, begins_again, check_claim,
-    claim::{Result, number},
+    claim::{Result, is_open_on_mysql, number},
     steps::{End, Session},
 };
 use crate::{Client, ErrorKind, clock::Clock, fence::Error};
@@ -103,7 +103,7 @@ impl LockedTransaction {
                     match session.run(release, Vec::new()).await {
                         Ok(_) => true,
                         Err(stop) if stop.mentions(UNPREPARABLE) => {
-                            !self.is_exclusive || self.has_committed(&session).await
+                            is_open_on_mysql(&session).await? || self.has_committed(&session).await
                         }
                         Err(stop) if stop.mentions(NO_SAVEPOINT) => {
                             self.has_committed(&session).await
