@@ -36,7 +36,7 @@ fn fencing_tokens_are_unique_and_in_order() {
 }
 
 #[test]
-#[ignore = "deep: one search for each broken variant"]
+#[ignore = "soak"]
 fn each_broken_rule_about_tokens_is_found_out() {
     none_complains(tokens::found_broken(Effort::Quick));
 }
@@ -47,7 +47,7 @@ fn validity_never_overlaps() {
 }
 
 #[test]
-#[ignore = "deep: one search for each broken variant"]
+#[ignore = "soak"]
 fn each_missing_assumption_about_time_is_found_out() {
     none_complains(timed::found_broken(Effort::Quick));
 }
@@ -78,7 +78,7 @@ fn validity_never_overlaps_where_clients_do_the_store_s_part() {
 }
 
 #[test]
-#[ignore = "deep: one search for each broken variant"]
+#[ignore = "soak"]
 fn each_broken_rule_of_the_register_is_found_out() {
     none_complains(register::found_broken(Effort::Quick));
 }
@@ -134,7 +134,7 @@ fn relying_on_the_clock_and_each_broken_rule_of_the_epoch_are_caught() {
 }
 
 #[test]
-#[ignore = "deep: one more call in each model"]
+#[ignore = "soak"]
 fn the_sql_stores_hold_in_longer_runs() {
     none_complains(claim::hold(Effort::Full));
     none_complains(epoch::hold(Effort::Full));

@@ -13,7 +13,7 @@ mod bucket {
 /// Between machines, at a server that takes seconds where several write at once.
 mod bucket_s3 {
     leasehold_testkit::conformance!(
-        #[ignore = "deep: the same objects, over HTTP"]
+        #[ignore = "slow"]
         leasehold_tests::topology::S3
     );
 }
@@ -28,7 +28,7 @@ mod file {
 
 mod kubernetes {
     leasehold_testkit::conformance!(
-        #[ignore = "deep: the lock logic is that of PostgreSQL"]
+        #[ignore = "slow"]
         leasehold_tests::topology::Kubernetes
     );
 }
@@ -66,14 +66,14 @@ mod redis {
 
 mod redis_cluster {
     leasehold_testkit::conformance!(
-        #[ignore = "deep: the servers are those of Redis"]
+        #[ignore = "slow"]
         leasehold_tests::topology::Cluster
     );
 }
 
 mod redis_sentinel {
     leasehold_testkit::conformance!(
-        #[ignore = "deep: the servers are those of Redis"]
+        #[ignore = "slow"]
         leasehold_tests::topology::Sentinel
     );
 }

@@ -107,14 +107,14 @@ async fn lock_past_a_silent_address(kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "deep: the server is slow to start"]
+    #[ignore = "slow"]
     dns_does_not_wait_for_the_blocking_pool: network => lock_while_the_blocking_pool_is_full;
     short: etcd mysql postgres redis;
     except: kubernetes => "its host is in a kubeconfig, and not in the URL";
 }
 
 on_deployments! {
-    #[ignore = "deep: needs a mount namespace"]
+    #[ignore = "needs a mount namespace"]
     a_silent_first_address_is_passed_over: proxy => lock_past_a_silent_address;
     except:
         kubernetes => "its host is in a kubeconfig, and not in the URL",

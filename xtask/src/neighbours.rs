@@ -38,7 +38,7 @@ fn the_file_store_resolves_beside_every_current_sqlite() {
 }
 
 #[test]
-#[ignore = "deep: it compiles SQLite"]
+#[ignore = "release"]
 fn the_file_store_builds_with_the_oldest_sqlite_that_it_allows() {
     let project = project(r#"["file", "fence-sqlite"]"#, r#"rusqlite = "=0.32.1""#);
     read(cargo().current_dir(&project).arg("check")).expect("it builds");
@@ -57,7 +57,7 @@ fn every_store_resolves_beside_the_lts_releases_of_tokio() {
 }
 
 #[test]
-#[ignore = "deep: it compiles every store"]
+#[ignore = "release"]
 fn every_store_builds_with_the_oldest_tokio_that_it_allows() {
     let project = project(STORES, r#"tokio = "~1.51""#);
     read(cargo().current_dir(&project).arg("check")).expect("it builds");
@@ -90,7 +90,7 @@ fn the_redis_store_adds_few_crates_to_those_of_its_client() {
 }
 
 #[test]
-#[ignore = "deep: it builds everything once more"]
+#[ignore = "release"]
 fn the_oldest_rust_that_is_promised_builds_it() {
     let oldest = env!("CARGO_PKG_RUST_VERSION");
     let version = read(Command::new("rustc").arg("--version")).expect("rustc is there");

@@ -27,7 +27,7 @@ fn node_transactions_on_postgres() {
 }
 
 #[test]
-#[ignore = "deep: needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB and MySQL"]
 fn node_transactions_on_mysql() {
     let redis = RedisServer::start();
     for mysql in [MariadbServer::start(), MariadbServer::mysql(&[])] {
@@ -60,7 +60,7 @@ fn python_and_node_run_the_everyday_samples() {
 }
 
 #[test]
-#[ignore = "deep: replaces busy workers twelve times"]
+#[ignore = "slow"]
 fn python_and_node_migrate_from_a_hand_written_lock() {
     let server = RedisServer::start();
     run(python()
@@ -73,7 +73,7 @@ fn python_and_node_migrate_from_a_hand_written_lock() {
 }
 
 #[test]
-#[ignore = "deep: needs every driver, MariaDB and MySQL"]
+#[ignore = "needs every driver, MariaDB and MySQL"]
 fn python_and_node_claim_with_the_other_drivers() {
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
     let servers: [(_, &[&str]); 2] = [
@@ -89,7 +89,7 @@ fn python_and_node_claim_with_the_other_drivers() {
 }
 
 #[test]
-#[ignore = "deep: needs Django"]
+#[ignore = "needs Django"]
 fn python_django() {
     let mariadb = MariadbServer::start();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
@@ -98,7 +98,7 @@ fn python_django() {
 }
 
 #[test]
-#[ignore = "deep: needs Django and SQLAlchemy"]
+#[ignore = "needs Django and SQLAlchemy"]
 fn python_transactions() {
     let mariadb = MariadbServer::start();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
@@ -109,7 +109,7 @@ fn python_transactions() {
 }
 
 #[test]
-#[ignore = "deep: needs Django, its query caches, tracers and Celery"]
+#[ignore = "needs Django, its query caches, tracers and Celery"]
 fn python_transactions_beside_other_packages() {
     let mariadb = MariadbServer::start();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
@@ -118,13 +118,13 @@ fn python_transactions_beside_other_packages() {
 }
 
 #[test]
-#[ignore = "deep: needs Django, FastAPI and Celery"]
+#[ignore = "needs Django, FastAPI and Celery"]
 fn python_recipes() {
     run(unittest(&RedisServer::start(), &PostgresServer::start()).arg("recipes"));
 }
 
 #[test]
-#[ignore = "deep: builds Express, NestJS, Next.js and BullMQ projects"]
+#[ignore = "slow"]
 fn node_recipes() {
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
     let port = Port::reserve();
@@ -133,13 +133,13 @@ fn node_recipes() {
 }
 
 #[test]
-#[ignore = "deep: needs Django and pytest"]
+#[ignore = "needs Django and pytest"]
 fn python_test_runners() {
     run(unittest(&RedisServer::start(), &PostgresServer::start()).arg("runners"));
 }
 
 #[test]
-#[ignore = "deep: needs the ORMs and query builders of the recipes"]
+#[ignore = "needs the ORMs and query builders of the recipes"]
 fn node_orms() {
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
     let (mariadb, mysql) = (MariadbServer::start(), MariadbServer::mysql(&[]));
@@ -149,31 +149,31 @@ fn node_orms() {
 }
 
 #[test]
-#[ignore = "deep: installs from source"]
+#[ignore = "release"]
 fn getting_started_shell() {
     getting_started("shell", &[]);
 }
 
 #[test]
-#[ignore = "deep: installs from source"]
+#[ignore = "release"]
 fn getting_started_python() {
     getting_started("python", &[]);
 }
 
 #[test]
-#[ignore = "deep: installs from source"]
+#[ignore = "release"]
 fn getting_started_node() {
     getting_started("node", &["node", "npm"]);
 }
 
 #[test]
-#[ignore = "deep: installs from source"]
+#[ignore = "release"]
 fn getting_started_java() {
     getting_started("java", &["java", "mvn"]);
 }
 
 #[test]
-#[ignore = "deep: installs from source"]
+#[ignore = "release"]
 fn getting_started_rust() {
     getting_started("rust", &[]);
 }
@@ -189,31 +189,31 @@ fn getting_started(language: &str, programs: &[&str]) {
 }
 
 #[test]
-#[ignore = "deep: pip and uv build from source"]
+#[ignore = "release"]
 fn install_python() {
     install("Python");
 }
 
 #[test]
-#[ignore = "deep: npm and pnpm build from source"]
+#[ignore = "release"]
 fn install_node() {
     install("Node");
 }
 
 #[test]
-#[ignore = "deep: the newest npm and pnpm build from source"]
+#[ignore = "release"]
 fn install_node_with_the_newest_tools() {
     install("NewestNode");
 }
 
 #[test]
-#[ignore = "deep: Cargo builds from source"]
+#[ignore = "release"]
 fn install_cli() {
     install("Cargo");
 }
 
 #[test]
-#[ignore = "deep: installs the packages of `cargo xtask dist node`"]
+#[ignore = "release"]
 fn install_from_a_registry() {
     install("Registry");
 }

@@ -45,13 +45,13 @@ fn python_stubs_match_the_native_module() {
 }
 
 #[test]
-#[ignore = "deep: needs gevent"]
+#[ignore = "needs gevent"]
 fn python_frameworks() {
     on_redis(python().args(["-m", "unittest", "frameworks"]));
 }
 
 #[test]
-#[ignore = "deep: needs gevent, eventlet, Prometheus and OpenTelemetry"]
+#[ignore = "needs gevent, eventlet, Prometheus and OpenTelemetry"]
 fn python_integrations() {
     on_redis(python().args(["-m", "unittest", "integrations"]));
 }
@@ -68,7 +68,7 @@ fn node_suite() {
 }
 
 #[test]
-#[ignore = "deep: runs a compiler and a bundler several times"]
+#[ignore = "slow"]
 fn node_consumers() {
     on_redis(node().args(["--test", "test/consumers.test.mjs"]));
 }
@@ -86,14 +86,14 @@ fn run_all_java_tests(mysql: &MariadbServer) {
 }
 
 #[test]
-#[ignore = "deep: adds the slow tests"]
+#[ignore = "slow"]
 fn java_suite_with_its_slow_tests() {
     let _folders = MAVEN_FOLDERS.lock();
     run_all_java_tests(&MariadbServer::start());
 }
 
 #[test]
-#[ignore = "deep: needs MySQL and Spring Boot 3"]
+#[ignore = "soak"]
 fn java_suite_on_other_versions() {
     let _folders = MAVEN_FOLDERS.lock();
     run_all_java_tests(&MariadbServer::mysql(&[]));
@@ -153,7 +153,7 @@ mod sequences {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     all_languages_share_a_counter: any => |kind: Kind| count(&kind.start().url());
     short: file redis;
 }

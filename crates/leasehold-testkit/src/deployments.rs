@@ -50,15 +50,17 @@ macro_rules! with_deployments {
 /// ```
 /// # use leasehold_testkit::{deployments::Kind, on_deployments};
 /// on_deployments! {
-///     #[ignore = "deep: it starts a server"]
+///     #[ignore = "soak"]
 ///     the_url_has_a_scheme: jobs => |kind: Kind| assert!(kind.start().url().contains(':'));
 ///     short: file redis;
+///     slow: etcd postgres;
 ///     except: bucket kubernetes => "the reason why these cannot run it";
 /// }
 /// # fn main() {}
 /// ```
 ///
-/// The attribute applies to all tests but those after `short`. It and both lists are optional.
+/// The tests after `short` have no mark, those after `slow` have that mark, and the others have the
+/// attribute. It and all three lists are optional.
 /// A last line `also: NAME => EXPRESSION;` adds a test for a variant that only this scenario has.
 #[macro_export]
 macro_rules! on_deployments {
@@ -66,6 +68,7 @@ macro_rules! on_deployments {
         $(#[$tier:meta])?
         $name:ident: $capability:ident => $scenario:expr;
         $(short: $($short:ident)+;)?
+        $(slow: $($slow:ident)+;)?
         $(except: $($($except:ident)+ => $reason:literal),*;)?
         $(also: $variant:ident => $run_variant:expr;)?
     ) => {
@@ -77,19 +80,30 @@ macro_rules! on_deployments {
             }
 
             $crate::on_deployments! {
-                @define ($) $capability [$(#[$tier])?] [$($($short)+)?] [$($($($except)+)*)?]
+                @define ($) $capability [$(#[$tier])?]
+                [$($($short)+)?] [$($($slow)+)?] [$($($($except)+)*)?]
             }
             $crate::with_deployments!(rows);
             $(test_on!($variant $run_variant);)?
         }
     };
     // `$d` is the dollar sign of the inner macros.
-    (@define ($d:tt) $capability:ident [$($tier:tt)*] [$($short:ident)*] [$($except:ident)*]) => {
+    (
+        @define ($d:tt) $capability:ident [$($tier:tt)*]
+        [$($short:ident)*] [$($slow:ident)*] [$($except:ident)*]
+    ) => {
         macro_rules! test_on {
             $(($except $d run:expr) => {};)*
             $(($short $d run:expr) => {
                 #[test]
                 fn $short() {
+                    $d run;
+                }
+            };)*
+            $(($slow $d run:expr) => {
+                #[test]
+                #[ignore = "slow"]
+                fn $slow() {
                     $d run;
                 }
             };)*

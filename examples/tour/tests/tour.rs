@@ -10,7 +10,7 @@ const PAGE: &str = include_str!("../../../docs/how-it-works.md");
 const README: &str = include_str!("../README.md");
 
 #[test]
-#[ignore = "deep: it starts 14 servers, and waits for leases to end"]
+#[ignore = "slow"]
 fn the_tour_prints_what_the_manual_shows() {
     for program in ["redis-server", "etcd", "java", "zookeeper.jar"] {
         let _ = require(program);

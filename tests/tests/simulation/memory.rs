@@ -171,13 +171,13 @@ fn b01_made_up_fencing_tokens_are_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b02_a_loss_that_is_ignored_is_caught() {
     caught(Mutant::IgnoresLoss, Check::Overlap);
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b07_a_deadline_that_counts_from_the_reply_is_caught() {
     caught(Mutant::DeadlineFromReply, Check::Overlap);
 }
@@ -204,7 +204,7 @@ fn b25_a_withdrawal_that_is_forgotten_is_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b22_a_push_that_is_believed_without_its_number_is_caught() {
     // It takes a lease whose renewals all fail: the first that succeeds sets the deadline right. Of
     // 20 000 schedules one in these has that; if it moves, look for another.

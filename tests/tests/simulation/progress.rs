@@ -65,7 +65,7 @@ macro_rules! rules {
             }
 
             #[tokio::test(start_paused = true)]
-            #[ignore = "deep: a full queue is slow to simulate"]
+            #[ignore = "soak"]
             async fn no_queue_costs_a_lock() {
                 for waiters in QUEUES.into_iter().chain([Waiters::patient(256)]) {
                     let network = network(1);

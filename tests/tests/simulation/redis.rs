@@ -25,7 +25,7 @@ fn schedules_pass() {
 }
 
 #[test]
-#[ignore = "deep: the same schedules on a modified script"]
+#[ignore = "soak"]
 fn schedules_pass_if_a_call_judges_only_one_waiter() {
     let fails = |outcome: &Outcome| !outcome.violations.is_empty();
     let play = |seed| server(Lacks(LEAST_BUDGET)).play(Plan::new(seed));
@@ -138,7 +138,7 @@ fn b02_a_loss_that_is_ignored_is_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b05_a_connection_that_lives_on_is_caught() {
     // What is on it comes so late that its acquisition was given up on the next connection.
     let slant = |plan: &mut Plan| {
@@ -160,7 +160,7 @@ fn b05_a_connection_that_lives_on_is_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b07_a_deadline_that_counts_from_the_reply_is_caught() {
     caught(&driver(Mutant::DeadlineFromReply), as_it_is, Check::Overlap);
 }
@@ -175,7 +175,7 @@ fn b11_a_release_that_serves_nobody_is_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b11_a_waiter_that_does_not_hear_of_an_earlier_change_is_caught() {
     let slant = |plan: &mut Plan| {
         plan.names = vec!["a"];
@@ -201,7 +201,7 @@ fn b13_a_server_that_forgets_tickets_is_caught() {
 }
 
 #[test]
-#[ignore = "deep: few schedules show it, so the search is slow"]
+#[ignore = "soak"]
 fn b25_a_withdrawal_that_is_not_carried_out_is_caught() {
     // A place in the queue lasts as long as a waiter's patience, which goes by its TTL.
     let slant = |plan: &mut Plan| plan.ttls = vec![30_000];
@@ -264,7 +264,7 @@ async fn permits_of_a_deleted_lock_do_not_count_in_the_next_phase() {
 }
 
 #[test]
-#[ignore = "deep: it takes minutes"]
+#[ignore = "soak"]
 fn every_rule_of_the_scripts_is_missed() {
     let fails = |outcome: &Outcome| !outcome.violations.is_empty();
     let is_missed = |rule: &'static str| {

@@ -86,7 +86,7 @@ fn connecting_does_not_panic_if_no_thread_can_start() {
 }
 
 #[test]
-#[ignore = "deep: it needs valgrind"]
+#[ignore = "needs valgrind"]
 fn locks_work_under_valgrind() {
     require_that(cfg!(target_env = "gnu"), "glibc");
     let server = RedisServer::start();

@@ -23,12 +23,12 @@ use tokio::{runtime::Runtime, sync::Mutex, task::JoinSet};
 use crate::common::{SOON, connect, connect_here, cycle, patient, until};
 
 on_deployments! {
-    #[ignore = "deep: it takes 1500 locks"]
+    #[ignore = "slow"]
     the_cost_grows_linearly: proxy => |kind| block_on(grows_linearly(kind));
 }
 
 on_deployments! {
-    #[ignore = "deep: it waits for slow replies"]
+    #[ignore = "slow"]
     a_distant_store_is_listed: proxy => |kind| block_on(is_listed_from_afar(kind));
 }
 
@@ -71,7 +71,7 @@ async fn is_listed_from_afar(kind: Kind) {
 
 /// The queues have more nodes than one round trip reads, and different lengths.
 #[test]
-#[ignore = "deep: it takes 1275 locks"]
+#[ignore = "slow"]
 fn zookeeper_lists_each_holder_under_its_own_name() {
     let servers = Kind::ZooKeeper.start();
     block_on(async {
@@ -107,7 +107,7 @@ fn redis_is_scanned_once() {
 }
 
 #[test]
-#[ignore = "deep: it fills two servers"]
+#[ignore = "slow"]
 fn a_redis_cluster_is_scanned_once() {
     let cluster = RedisCluster::of(2, 0);
     let shards = ["a", "b"].map(|tag| (cluster.server(cluster.primary(tag)), tag));
@@ -115,7 +115,7 @@ fn a_redis_cluster_is_scanned_once() {
 }
 
 #[test]
-#[ignore = "deep: it fills three servers"]
+#[ignore = "slow"]
 fn each_redlock_node_is_scanned_once() {
     let nodes = Redlock::of(3);
     let servers = Vec::from_iter(nodes.0.iter().map(|it| (it, "a")));
@@ -143,7 +143,7 @@ async fn is_scanned_once(url: &str, servers: &[(&RedisServer, &str)], usual: usi
 
 /// The whole pass takes twice the call timeout.
 #[test]
-#[ignore = "deep: it waits for a slow scan"]
+#[ignore = "slow"]
 fn redis_is_listed_for_longer_than_the_call_timeout() {
     let server = RedisServer::start();
     fill(&server, "a", 200_000);
@@ -162,7 +162,7 @@ fn redis_is_listed_for_longer_than_the_call_timeout() {
 }
 
 #[test]
-#[ignore = "deep: it waits for a reconnect"]
+#[ignore = "slow"]
 fn a_redis_scan_restarts_on_a_new_connection() {
     let server = RedisServer::start();
     fill(&server, "a", 50_000);
@@ -178,7 +178,7 @@ fn a_redis_scan_restarts_on_a_new_connection() {
 
 /// Waiting a second for it in each step would take 40 s.
 #[test]
-#[ignore = "deep: it fills three servers"]
+#[ignore = "slow"]
 fn a_redlock_scan_goes_on_without_a_silent_node() {
     let nodes = Redlock::of(3);
     nodes.0.iter().for_each(|it| fill(it, "a", 200_000));
@@ -192,7 +192,7 @@ fn a_redlock_scan_goes_on_without_a_silent_node() {
 }
 
 #[test]
-#[ignore = "deep: it writes 1200 objects"]
+#[ignore = "slow"]
 fn a_bucket_lists_only_the_prefix_and_reads_only_what_has_changed() {
     let servers = Kind::Bucket.start();
     block_on(async {

@@ -82,7 +82,7 @@ async fn a_server_that_takes_no_writes_takes_no_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a server with accounts"]
+#[ignore = "slow"]
 async fn each_mysql_connection_asks_the_password_callback() {
     let server = MariadbServer::start_with(&[]);
     server.sql("CREATE USER app IDENTIFIED BY 'first'; GRANT ALL ON test.* TO app");

@@ -15,13 +15,13 @@ const TTL: Duration = Duration::from_secs(10);
 const OVERDUE: Duration = Duration::from_secs(13);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for longer than a TTL"]
+#[ignore = "slow"]
 async fn a_late_renewal_brings_back_no_old_token_on_a_bucket() {
     renew_late(S3::start().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for longer than a TTL"]
+#[ignore = "slow"]
 async fn a_late_renewal_brings_back_no_old_token_on_kubernetes() {
     renew_late(Kubernetes::start().await).await;
 }

@@ -5,7 +5,7 @@ use leasehold_testkit::{UnlessBusy, deployments::Kind, on_deployments};
 use crate::common::{SOON, connect, cycle, logger};
 
 on_deployments! {
-    #[ignore = "deep: it starts servers of its own"]
+    #[ignore = "slow"]
     a_name_that_repeats_the_prefix_gets_one_warning: network => run;
     except: bucket kubernetes mysql postgres => "they have no default prefix";
 }

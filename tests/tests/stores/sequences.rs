@@ -4,7 +4,7 @@ use leasehold_testkit::{deployments::Kind, on_deployments, spec::seeds};
 use leasehold_tests::{sequences::suite, topology};
 
 on_deployments! {
-    #[ignore = "deep: the servers are those of Redis"]
+    #[ignore = "slow"]
     follows_the_model: any => check;
     short: bucket etcd file kubernetes mysql postgres redis redlock zookeeper;
 }

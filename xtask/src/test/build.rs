@@ -46,11 +46,11 @@ impl Program {
     }
 
     #[cfg(test)]
-    pub(super) fn named(name: &str) -> Self {
+    pub(super) fn at(path: PathBuf) -> Self {
         Self {
-            name: name.into(),
-            path: PathBuf::new(),
-            folder: PathBuf::new(),
+            name: String::new(),
+            path,
+            folder: ".".into(),
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Runs parts of the deep tier, and records those that pass.
 
-use std::{fmt, fs, thread, time::Instant};
+use std::{fmt, fs, time::Instant};
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 
 use super::{
     inputs,
-    parts::{self, Content, EXPLORER, Part, Set},
+    marks::Set,
+    parts::{Content, PARTS, Part},
     run_scope,
 };
 use crate::{servers, workspace::root};
@@ -30,19 +31,8 @@ pub(super) fn run(arguments: &[&str]) -> Result<()> {
     }
     let start = Instant::now();
     let resumes = arguments.contains(&"--resume");
-    let run_in_turn = |parts: &[&Part]| -> Result<Vec<Outcome>> {
-        parts.iter().map(|it| run_and_record(it, resumes)).collect()
-    };
-    // The other sets rebuild the programs, so the explorer must have ended before they begin.
-    let (slow, later): (Vec<_>, Vec<_>) = parts.into_iter().partition(|it| it.set == Set::Slow);
-    let (explorer, slow): (Vec<_>, Vec<_>) = slow.into_iter().partition(|it| it.name == EXPLORER);
-    let mut outcomes = thread::scope(|threads| {
-        let explored = threads.spawn(|| run_in_turn(&explorer));
-        let others = run_in_turn(&slow)?;
-        let explored = explored.join().map_err(|_| anyhow!("a part panicked"))??;
-        anyhow::Ok(Vec::from_iter(explored.into_iter().chain(others)))
-    })?;
-    outcomes.extend(run_in_turn(&later)?);
+    let outcomes = parts.iter().map(|it| run_and_record(it, resumes));
+    let outcomes = outcomes.collect::<Result<Vec<_>>>()?;
 
     println!();
     outcomes.iter().for_each(|it| println!("{it}"));
@@ -114,7 +104,7 @@ fn select(arguments: &[&str]) -> Result<Vec<&'static Part>> {
         !sets.is_empty() && arguments.contains(&"--part") != names.is_empty(),
         "usage: cargo xtask test --slow|--soak|--release|--deep [--list] [--resume] [--part PART...]"
     );
-    let mut parts = parts::all();
+    let mut parts = Vec::from_iter(PARTS);
     parts.retain(|it| sets.contains(&&it.set));
     let is_known = |name: &str| parts.iter().any(|it| it.name == name);
     if let Some(name) = names.iter().find(|it| !is_known(it)) {

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 
-use super::parts::{Part, Set};
+use super::{marks::Set, parts::Part};
 use crate::{
     tree::{File, Tree},
     workspace::{read, root},
@@ -150,10 +150,10 @@ fn files<'a>(tree: &'a Tree, folders: Option<&[&str]>) -> Vec<&'a File> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::parts, *};
+    use super::{super::parts::PARTS, *};
 
     fn inputs<'a>(tree: &'a Tree, part: &str) -> Vec<&'a str> {
-        let part = parts::all().into_iter().find(|it| it.name == part).unwrap();
+        let part = PARTS.iter().find(|it| it.name == part).unwrap();
         let files = files(tree, folders(part).as_deref());
         files.into_iter().map(|it| &*it.path).collect()
     }
@@ -194,7 +194,7 @@ mod tests {
         ];
         assert_eq!(inputs(&tree, "stores"), stores);
         assert!(inputs(&tree, "packages").contains(&"docs/other.md"));
-        for part in ["rest", "dist", "install-node"] {
+        for part in ["rest", "dist", "install"] {
             assert_eq!(inputs(&tree, part).len(), tree.files.len(), "{part}");
         }
     }

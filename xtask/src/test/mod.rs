@@ -21,6 +21,7 @@ use crate::{
 mod build;
 mod deep;
 mod inputs;
+mod marks;
 mod parts;
 mod plan;
 mod progress;

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 
 use super::{
     build::Program,
+    marks::{self, COVERED_BY_SEQUENCES, Set},
     scope::{Scope, Selection, Tier},
 };
 use crate::workspace::cargo;
@@ -21,6 +22,8 @@ pub(super) struct Plan {
 
 /// One run of a test program.
 pub(super) struct Run {
+    /// `None` for the documentation's examples.
+    program: Option<Program>,
     /// The variables that are set for it, as a shell takes them, each with a space behind it.
     variables: String,
     /// What cargo's options choose it.
@@ -40,41 +43,17 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     for Selection { program, filters } in &scope.selections {
         let found = tests.iter().find(|it| it.name.ends_with(program));
         let found = found.with_context(|| format!("no test program matches `{program}`"))?;
-        runs.push(Run::new(found.name.clone(), filters, found.command()));
+        runs.push(Run::of(found, filters));
     }
     if scope.is_whole() {
         runs = everything(tests, scope.runs_ignored());
     }
     runs.retain(|run| scope.runs(&run.name));
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    for run in &mut runs {
-        if env::var_os(THREADS).is_none() {
-            let per_core = threads_per_core(scope.tier, &run.name);
-            run.command.env(THREADS, (per_core * cores).to_string());
-        }
-        if let Some((variable, value)) = scope.variable {
-            run.set(variable, value);
-        }
-        if run.name.ends_with("--test conformance") {
-            run.command.env("LEASEHOLD_COUNT_SKIPS", "1");
-        }
-        if scope.tier == Tier::Deep {
-            run.command.env("LEASEHOLD_DEEP", DEEP);
-        }
-        if run.name != DOCUMENTS {
-            let skips = scope.skipped(&run.name).map(|it| format!("--skip={it}"));
-            run.options = skips.collect();
-            let is_short = scope.tier == Tier::Short;
-            if scope.is_whole() && is_short && run.name.ends_with("--test conformance") {
-                let cases = SEQUENCES_COVER.map(|store| format!("--skip={store}::client_"));
-                run.options.extend(cases);
-            }
-            if scope.runs_ignored() {
-                let also = if scope.only_ignored { "" } else { "include-" };
-                run.options.push(format!("--{also}ignored"));
-            }
-            run.leaves_out = scope.tier == Tier::Quick || is_short && run.filters.is_empty();
-            run.command.args(&run.filters).args(&run.options);
+    let mut planned = Vec::new();
+    for mut run in runs {
+        run.set_variables(scope);
+        if run.select_tests(scope)? {
+            planned.push(run);
         }
     }
     // Most tests wait for servers and leases far longer than they compute. The others have more
@@ -86,30 +65,31 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     };
     let limit = Duration::from_secs(minutes * 60);
     Ok(Plan {
-        runs,
+        runs: planned,
         at_a_time,
         limit,
     })
 }
 
-fn threads_per_core(tier: Tier, program: &str) -> usize {
+fn threads(scope: &Scope, program: &str) -> usize {
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let is_one_of = |programs: &[&str]| programs.iter().any(|it| program.ends_with(it));
-    match tier {
+    let is_package = is_one_of(&["--test packages", "--test applications"]);
+    match scope.tier {
         // The stores' short tests wait the most, and would run on alone at the end.
-        Tier::Quick | Tier::Short if is_one_of(&[LONGEST[0]]) => 3,
-        // The explorer runs beside tests in real time, and must leave them the cores.
-        Tier::Slow if is_one_of(&["--test simulation"]) => 1,
-        // The packages' slow tests compile and start frameworks.
-        Tier::Slow if !is_one_of(&["--test packages", "--test applications"]) => 4,
-        _ => 2,
+        Tier::Quick | Tier::Short if is_one_of(&[LONGEST[0]]) => 3 * cores,
+        // Each of these builds from source, on all cores.
+        _ if is_package && scope.sets == [Set::Release] => 1,
+        // The packages' slow tests compile and start frameworks, and the others mostly wait.
+        Tier::Slow if !is_package => 4 * cores,
+        _ => 2 * cores,
     }
 }
 
 /// Everything once. The short tier also runs the scripts on each other server that speaks Redis's
 /// protocol; the deep tier has parts for those.
 fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
-    let run = |it: &Program, filters: &[String]| Run::new(it.name.clone(), filters, it.command());
-    let mut runs: Vec<Run> = tests.iter().map(|program| run(program, &[])).collect();
+    let mut runs: Vec<Run> = tests.iter().map(|it| Run::of(it, &[])).collect();
     runs.extend((!deep).then(documents));
     runs.sort_by_key(|run| {
         let place = LONGEST.iter().position(|name| run.name.ends_with(name));
@@ -120,7 +100,7 @@ fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
         .filter(|it| !deep && it.name.ends_with("stores"))
     {
         for server in OTHER_SERVERS {
-            let mut scripts = run(stores, &["redis::scripts::".into()]);
+            let mut scripts = Run::of(stores, &["redis::scripts::".into()]);
             scripts.set("LEASEHOLD_REDIS", server);
             runs.push(scripts);
         }
@@ -132,19 +112,68 @@ fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
 fn documents() -> Run {
     let mut command = cargo();
     command.args(["test", "--doc", "--workspace", "--all-features"]);
-    Run::new(DOCUMENTS.into(), &[], command)
+    Run::new(DOCUMENTS.into(), command)
 }
 
 impl Run {
-    fn new(name: String, filters: &[String], command: Command) -> Self {
+    fn new(name: String, command: Command) -> Self {
         Self {
+            program: None,
             variables: String::new(),
             name,
-            filters: filters.into(),
+            filters: Vec::new(),
             options: Vec::new(),
             leaves_out: false,
             command,
         }
+    }
+
+    fn of(program: &Program, filters: &[String]) -> Self {
+        Self {
+            program: Some(program.clone()),
+            filters: filters.into(),
+            ..Self::new(program.name.clone(), program.command())
+        }
+    }
+
+    fn set_variables(&mut self, scope: &Scope) {
+        if env::var_os(THREADS).is_none() {
+            let threads = threads(scope, &self.name);
+            self.command.env(THREADS, threads.to_string());
+        }
+        if let Some((variable, value)) = scope.variable {
+            self.set(variable, value);
+        }
+        if self.name.ends_with(CONFORMANCE) {
+            self.command.env("LEASEHOLD_COUNT_SKIPS", "1");
+        }
+        if scope.tier == Tier::Deep {
+            self.command.env("LEASEHOLD_DEEP", DEEP);
+        }
+    }
+
+    /// Gives the command its arguments. Returns false if it would run no test.
+    fn select_tests(&mut self, scope: &Scope) -> Result<bool> {
+        let Some(program) = &self.program else {
+            return Ok(true);
+        };
+        let mut skips = Vec::from_iter(scope.skipped(&self.name));
+        let is_short = scope.tier == Tier::Short;
+        if scope.is_whole() && is_short && self.name.ends_with(CONFORMANCE) {
+            skips.extend(COVERED_BY_SEQUENCES);
+        }
+        self.options = skips.iter().map(|it| format!("--skip={it}")).collect();
+        self.leaves_out = scope.tier == Tier::Quick || is_short && self.filters.is_empty();
+        let arguments = [&self.filters[..], &self.options].concat();
+        if !scope.runs_ignored() {
+            self.command.args(arguments);
+            return Ok(true);
+        }
+        let tests = marks::tests(program, &arguments, &scope.sets)?;
+        self.options.push("--include-ignored".into());
+        self.command.args(["--include-ignored", "--exact"]);
+        self.command.args(&tests);
+        Ok(!tests.is_empty())
     }
 
     fn set(&mut self, variable: &str, value: &str) {
@@ -152,7 +181,7 @@ impl Run {
         self.variables += &format!("{variable}={value} ");
     }
 
-    /// What one types to run it by hand.
+    /// What one types to run it by hand, which also runs the tests of other sets.
     pub(super) fn typed(&self) -> String {
         let typed = format!("{}cargo test --all-features {}", self.variables, self.name);
         match [&self.filters[..], &self.options].concat().join(" ") {
@@ -175,23 +204,12 @@ impl Run {
     }
 }
 
-/// On these stores, random sequences replace the conformance suite's cases for the public API in the
-/// short tier. Those still run in virtual time, with `--deep`, and for a single store.
-const SEQUENCES_COVER: [&str; 7] = [
-    "etcd",
-    "file",
-    "mysql",
-    "postgres",
-    "redis",
-    "redlock",
-    "zookeeper",
-];
-
 const DOCUMENTS: &str = "--doc";
+const CONFORMANCE: &str = "--test conformance";
 
 const LONGEST: [&str; 6] = [
     "--test stores",
-    "--test conformance",
+    CONFORMANCE,
     "--test simulation",
     "--test cli",
     "--test packages",

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 
-use super::parts::release_tests;
+use super::marks::Set;
 
 /// Which tests run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     pub(super) tier: Tier,
-    /// Whether the tests that the short tier runs are left out.
-    pub(super) only_ignored: bool,
+    /// The sets whose tests run.
+    pub(super) sets: Vec<Set>,
     /// The selected tests. Empty selects all of them.
     pub(super) selections: Vec<Selection>,
     /// Tests to leave out: the end of their program's name, and a part of theirs. Either may be
@@ -28,7 +28,7 @@ pub(super) enum Tier {
     Quick,
     #[default]
     Short,
-    /// The tests marked `#[ignore = "deep: …"]` run too.
+    /// Tests that have a mark can run too.
     Slow,
     /// In addition, tests play more seeds and rounds, and some measure time.
     Deep,
@@ -38,13 +38,6 @@ pub(super) enum Tier {
 pub(super) type Tests = (&'static str, &'static str);
 
 pub(super) const SIMULATION: &str = "--test simulation";
-
-/// The tests that run the CLI of the previous release.
-pub(super) const RELEASED: [Tests; 3] = [
-    ("--test cli", "released:: released_and_new_"),
-    ("--test deployments", "released_and_new_"),
-    ("--test stores", "released_and_new_"),
-];
 
 /// Some tests of one test program.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,9 +83,6 @@ impl Scope {
             _ => Tier::Short,
         };
         let (mut selections, mut skips) = (Vec::new(), Vec::new());
-        if tier == Tier::Slow {
-            skips = release_tests();
-        }
         for &argument in arguments {
             match argument {
                 "--deep" | "--slow" => {}
@@ -114,14 +104,18 @@ impl Scope {
         }
         Ok(Self {
             tier,
-            only_ignored: false,
+            sets: match tier {
+                Tier::Quick | Tier::Short => vec![Set::Short],
+                Tier::Slow => vec![Set::Short, Set::Slow],
+                Tier::Deep => vec![Set::Short, Set::Slow, Set::Soak, Set::Release],
+            },
             selections,
             skips,
             variable: None,
         })
     }
 
-    /// Whether the tests marked `#[ignore = "deep: …"]` run.
+    /// Whether tests that have a mark can run.
     pub(super) fn runs_ignored(&self) -> bool {
         self.tier >= Tier::Slow
     }
@@ -156,10 +150,8 @@ impl Scope {
 
     /// Whether the CLI of the previous release must be built.
     pub(super) fn needs_previous_cli(&self) -> bool {
-        let runs = |&(program, filters): &Tests| {
-            self.runs(program) && self.skipped(program).all(|it| !filters.starts_with(it))
-        };
-        self.runs_ignored() && RELEASED.iter().any(runs)
+        let programs = ["--test cli", "--test deployments", "--test stores"];
+        self.sets.contains(&Set::Release) && programs.iter().any(|it| self.runs(it))
     }
 
     /// The deep tier's simulation is CPU-bound, so it gets an optimised build.

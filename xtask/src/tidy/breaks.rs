@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     fn findings(before: &str, selection: &str) -> usize {
-        let deep = ["#[", "ignore = \"deep: slow\"]"].concat();
+        let deep = ["#[", "ignore = \"slow\"]"].concat();
         let code = format!(
             "#[test]\nfn quick() {{}}\n#[test]\n{deep}\nfn slow() {{}}\n\n\
              on_deployments! {{\n    {deep}\n    mixed: any => run;\n    short: file;\n    \

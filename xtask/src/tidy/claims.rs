@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_test_of_deep_runs_is_marked_and_no_other() {
-        let attribute = ["#[", "ignore = \"deep: slow\"]\nasync fn"].concat();
+        let attribute = ["#[", "ignore = \"slow\"]\nasync fn"].concat();
         let code = CODE.replace("async fn", &attribute);
         let page = |mark| format!("{HEAD}| a | b | `b05_a_crash`{mark} |\n");
         for (mark, code, found) in [(" (deep)", &*code, 0), ("", &code, 1), (" (deep)", CODE, 1)] {

@@ -27,7 +27,7 @@ fn found(file: &File, ban: &Ban) -> Vec<Finding> {
     }
     let hits = file
         .lines()
-        .filter(|(_, line)| contains(line, ban.phrase) && !line.contains(DEEP));
+        .filter(|(_, line)| contains(line, ban.phrase) && !MARKS.iter().any(|it| line.contains(it)));
     hits.map(|(at, _)| Finding::new(&file.path, at, format!("\"{}\"", ban.phrase), ban.instead))
         .collect()
 }
@@ -50,8 +50,13 @@ const fn ban(phrase: &'static str, instead: &'static str) -> Ban {
     Ban { phrase, instead }
 }
 
-/// Who runs such a test: `cargo xtask test --deep`.
-const DEEP: &str = "#[ignore = \"deep: ";
+/// Each of these puts a test into a set that `cargo xtask test` runs.
+const MARKS: [&str; 4] = [
+    "#[ignore = \"slow\"]",
+    "#[ignore = \"needs ",
+    "#[ignore = \"soak\"]",
+    "#[ignore = \"release\"]",
+];
 
 const LATER: &str = "do it now, or file an issue";
 
@@ -60,7 +65,7 @@ const BANNED: &[Ban] = &[
     ban("FIXME", LATER),
     ban(
         "#[ignore",
-        "run it always, or in the deep tier: `#[ignore = \"deep: why\"]`",
+        "run it always, or mark it \"slow\", \"needs TOOL\", \"soak\" or \"release\"",
     ),
     ban("dbg!(", "use `tracing`, or leave it out"),
 ];
@@ -72,7 +77,7 @@ mod tests {
     #[test]
     fn innocent_words_pass() {
         let code = "// mytodo\n\
-                    #[ignore = \"deep: it takes minutes\"]\n";
+                    #[ignore = \"needs jq\"]\n";
         let tree = Tree::of(&[("a.rs", code), ("a.toml", "# TODO")]);
         assert_eq!(check(&tree), []);
     }
@@ -82,7 +87,7 @@ mod tests {
         let tree = Tree::of(&[
             (
                 "a.rs",
-                "\n/// Fixme.\nfn f() { todo!() }\n#[ignore = \"slow\"]\n",
+                "\n/// Fixme.\nfn f() { todo!() }\n#[ignore = \"flaky\"]\n",
             ),
             ("b.lua", "-- TODO"),
             ("c.md", "FIXME\n"),

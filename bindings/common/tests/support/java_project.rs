@@ -12,7 +12,7 @@ use leasehold_testkit::servers::{PostgresServer, require};
 use super::{java::maven, support::run};
 
 #[test]
-#[ignore = "deep: downloads Spring Boot and the Kotlin compiler"]
+#[ignore = "release"]
 fn makes_a_fenced_write_and_runs_the_kotlin_sample() {
     let (folder, server) = (tempfile::tempdir().unwrap(), PostgresServer::start());
     let jar = build(folder.path());

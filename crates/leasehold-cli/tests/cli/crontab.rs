@@ -364,7 +364,7 @@ fn a_new_job_whose_first_run_is_blocked_is_described_as_due() {
 }
 
 #[test]
-#[ignore = "deep: waits for the next minute"]
+#[ignore = "slow"]
 fn a_new_schedule_that_no_runner_follows_fails_the_check() {
     let store = &Store::new();
     let check = || ask(store, "jobs --check --overdue-after 1s --crontab");

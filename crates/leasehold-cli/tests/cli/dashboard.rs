@@ -44,7 +44,7 @@ fn wait_for_text(browser: &mut Browser, id: &str, pattern: &str) {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn back_and_a_changed_address_lead_to_the_list_or_to_that_lock() {
     let store = &Store::new();
     for name in ["100%", "a", "b/ü"] {
@@ -74,7 +74,7 @@ fn back_and_a_changed_address_lead_to_the_list_or_to_that_lock() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_phone_shows_the_panel_and_the_notice_of_stale_data_wherever_it_has_scrolled() {
     let mut server = RedisServer::start();
     let store = &Store::at(&server.url());
@@ -110,7 +110,7 @@ fn a_phone_shows_the_panel_and_the_notice_of_stale_data_wherever_it_has_scrolled
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_renewal_and_a_new_waiter_keep_the_focus_and_the_selection() {
     let store = &Store::new();
     let lease = store.ask("acquire j --ttl 10m".split(' ')).stdout;
@@ -137,7 +137,7 @@ fn a_renewal_and_a_new_waiter_keep_the_focus_and_the_selection() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_force_release_says_that_it_cannot_be_cancelled_and_leaves_another_dialog_alone() {
     let store = &Store::new();
     let _holder = run(store, "a --ttl 10m --grace 2m");
@@ -170,7 +170,7 @@ fn a_force_release_says_that_it_cannot_be_cancelled_and_leaves_another_dialog_al
 }
 
 #[test]
-#[ignore = "deep: needs a browser, and waits 30 s for a holder"]
+#[ignore = "needs a browser"]
 fn a_force_release_warns_of_a_holder_that_may_still_be_running() {
     let store = &Store::new();
     let _holder = run(store, "j --ttl 10m --grace 2m");
@@ -195,7 +195,7 @@ fn a_force_release_warns_of_a_holder_that_may_still_be_running() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn shared_locks_show_their_modes_and_no_invented_start() {
     let server = RedisServer::start();
     let store = &Store::at(&server.url());
@@ -231,7 +231,7 @@ fn shared_locks_show_their_modes_and_no_invented_start() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_history_invents_no_reason_for_a_restart_of_the_store() {
     let mut server = RedisServer::start();
     let store = &Store::at(&server.url());
@@ -252,7 +252,7 @@ fn the_history_invents_no_reason_for_a_restart_of_the_store() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn names_are_shown_as_they_are_and_an_empty_list_says_what_limits_it() {
     let store = &Store::new();
     let long = "reports/quarterly/europe/germany/berlin/accounting/part-";

@@ -48,7 +48,7 @@ fn commands_ask_about_several_jobs_before_the_first_reply() {
 }
 
 #[test]
-#[ignore = "deep: lists 30 000 names several times"]
+#[ignore = "slow"]
 fn serve_needs_at_most_three_times_the_memory_of_list() {
     let server = RedisServer::start();
     let store = &Store::at(&server.url());

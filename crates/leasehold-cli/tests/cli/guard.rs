@@ -153,7 +153,7 @@ fn a_command_whose_start_is_unconfirmed_counts_as_run() {
 }
 
 #[test]
-#[ignore = "deep: it needs file leases"]
+#[ignore = "needs file leases"]
 fn a_command_that_hangs_before_exec_is_killed() {
     leasehold_testkit::platform::require_linux();
     let store = Store::new();
@@ -272,7 +272,7 @@ fn a_command_that_starts_a_session_is_terminated_when_its_wrapper_is_killed() {
 }
 
 #[test]
-#[ignore = "deep: it needs a writable /proc/sys in its PID namespace"]
+#[ignore = "needs a writable /proc/sys in its PID namespace"]
 fn an_orphan_that_reuses_the_commands_process_id_does_not_change_its_status() {
     let store = Store::new();
     let daemon = "while kill -0 $0; do :; done 2>&-
@@ -288,7 +288,7 @@ fn an_orphan_that_reuses_the_commands_process_id_does_not_change_its_status() {
 }
 
 #[test]
-#[ignore = "deep: it needs a writable /proc/sys in its PID namespace"]
+#[ignore = "needs a writable /proc/sys in its PID namespace"]
 fn a_daemon_that_reuses_the_commands_process_id_gets_no_signal_and_keeps_no_lock() {
     // The portable code does not inherit the worker, and may end before it.
     require_that(!IS_POSIX, "the Linux implementation");

@@ -161,7 +161,7 @@ fn a_force_release_of_all_asks_every_holder_before_any_has_answered() {
 }
 
 #[test]
-#[ignore = "deep: waits for the deadline of 30 s"]
+#[ignore = "slow"]
 fn holders_that_do_not_answer_are_force_released_at_one_deadline() {
     let store = Store::new();
     let _holds = [(); 3].map(|()| Hold::held(&store, "job --permits 3 --ttl 5m"));

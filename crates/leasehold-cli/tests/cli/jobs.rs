@@ -271,7 +271,7 @@ fn a_narrow_redis_acl_costs_only_the_record() {
 }
 
 #[test]
-#[ignore = "deep: it starts an API server"]
+#[ignore = "slow"]
 fn a_narrow_kubernetes_role_costs_only_the_record() {
     let server = KubernetesServer::start();
     let namespace = server.namespace();

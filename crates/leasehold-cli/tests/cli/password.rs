@@ -193,7 +193,7 @@ fn a_second_run_of_the_password_command_does_not_reap_the_first() {
 }
 
 #[test]
-#[ignore = "deep: it waits for a warning"]
+#[ignore = "slow"]
 fn a_slow_password_command_is_named_and_runs_once() {
     let (_server, store) = start();
     let command = "echo called >>calls; sleep 12; cat password";

@@ -52,7 +52,7 @@ fn company(store: &Store) -> Vec<Running> {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     let server = RedisServer::start();
     let store = Store::at(&server.url());
@@ -92,7 +92,7 @@ fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_picture_of_the_table_is_taken() {
     let server = RedisServer::start();
     let store = Store::at(&server.url());
@@ -129,7 +129,7 @@ fn a_picture_of_the_table_is_taken() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
     let mut server = RedisServer::start();
     let store = Store::at(&server.url());
@@ -169,7 +169,7 @@ fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_jobs_panel_opens_at_its_row_and_leads_with_its_runs() {
     let store = Store::new();
     for index in 10..24 {

@@ -168,7 +168,7 @@ fn b27_a_killed_wrapper_s_command_is_gone_before_its_lease_ends() {
 }
 
 #[test]
-#[ignore = "deep: waits longer than the default call timeout"]
+#[ignore = "slow"]
 fn the_call_timeout_decides_how_long_a_request_may_take() {
     for (limit, is_confirmed) in [("4s", false), ("1m", true)] {
         let server = RedisServer::start();

@@ -15,7 +15,7 @@ use super::kit::{Running, Said, Store, finish, wait_until};
 mod cron;
 
 on_deployments! {
-    #[ignore = "deep: needs the previous release"]
+    #[ignore = "release"]
     old_and_new_versions_exclude_each_other: any => |kind| {
         let (old, new) = (&Cli::previous(), &Cli::current());
         // Each version gets to be the one that initialises the store.
@@ -26,7 +26,7 @@ on_deployments! {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs the previous release"]
+    #[ignore = "release"]
     leases_pass_between_the_last_release_and_this_version: any => pass_leases;
     except: zookeeper => "it has no leases that outlive a process";
 }
@@ -69,7 +69,7 @@ fn pass_leases(kind: Kind) {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn the_previous_release_respects_and_adopts_a_lock_on_a_reused_etcd_key() {
     let cluster = EtcdCluster::start(1);
     let store = Store::at(&cluster.url());

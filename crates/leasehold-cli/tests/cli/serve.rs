@@ -175,7 +175,7 @@ fn a_lease_that_ran_out_during_a_silent_poll_is_not_shown_as_current() {
 }
 
 #[test]
-#[ignore = "deep: it waits for slow polls"]
+#[ignore = "slow"]
 fn expensive_polls_mark_the_data_as_stale_and_keep_the_metrics() {
     let server = leasehold_testkit::servers::RedisServer::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -475,7 +475,7 @@ fn the_history_calls_neither_a_manual_run_nor_a_flush_a_release() {
 }
 
 #[test]
-#[ignore = "deep: waits for the timeout of 30 s"]
+#[ignore = "slow"]
 fn a_connection_without_a_whole_request_is_closed_and_a_stream_of_events_is_not() {
     let store = Store::new();
     let page = Page::start(&store, &[]);

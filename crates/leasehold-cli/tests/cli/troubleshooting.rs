@@ -141,7 +141,7 @@ fn a_call_that_hangs_is_shown_as_a_waiter() {
 }
 
 #[test]
-#[ignore = "deep: each of doctor's requests takes 1.6 s"]
+#[ignore = "slow"]
 fn doctor_reports_a_slow_store() {
     let server = RedisServer::start();
     let runtime = Runtime::new().unwrap();

@@ -54,7 +54,7 @@ fn programs_are_told_of_what_happens_in_lines() {
 }
 
 #[test]
-#[ignore = "deep: waits for a TTL"]
+#[ignore = "slow"]
 fn leases_that_end_together_are_all_reported_as_expired_by_a_distant_store() {
     let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
     let proxy = runtime.block_on(Proxy::start(server.address()));

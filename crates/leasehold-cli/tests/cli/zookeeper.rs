@@ -38,7 +38,7 @@ fn the_warning_of_an_unconfirmed_release_counts_the_session_timeout() {
 }
 
 #[test]
-#[ignore = "deep: it needs strace"]
+#[ignore = "needs strace"]
 fn a_sandbox_that_forbids_listening_is_named_as_the_cause() {
     let mut command = Command::new(require("strace"));
     command.args([

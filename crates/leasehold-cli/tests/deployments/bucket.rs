@@ -36,14 +36,14 @@ fn credential_outage(write_interval: Duration, ttl: Duration) {
 }
 
 #[test]
-#[ignore = "deep: waits for credentials to expire"]
+#[ignore = "slow"]
 fn a_throttled_bucket_keeps_locks_while_credentials_cannot_be_refreshed() {
     // Polling (3 s) and the backoff of a throttled write (3 s) both count against a new lease.
     credential_outage(Duration::from_millis(100), Duration::from_secs(12));
 }
 
 #[test]
-#[ignore = "deep: it takes a minute"]
+#[ignore = "slow"]
 fn a_bucket_with_one_write_per_second_keeps_locks_too() {
     credential_outage(Duration::from_secs(1), Duration::from_secs(15));
 }
@@ -104,7 +104,7 @@ fn a_rejected_write_names_its_cause_and_is_not_hammered() {
 }
 
 #[test]
-#[ignore = "deep: it waits for throttled writes"]
+#[ignore = "slow"]
 fn a_throttled_bucket_is_reported_as_throttled() {
     let service = Service::start();
     let client = block_on(Client::connect(&service.url())).unwrap();

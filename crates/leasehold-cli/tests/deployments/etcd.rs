@@ -98,7 +98,7 @@ fn clients_get_their_passwords_before_authentication_is_enabled() {
 }
 
 #[test]
-#[ignore = "deep: the store tests cover the proxy in the short tier"]
+#[ignore = "slow"]
 fn the_grpc_proxy_keeps_locks() {
     let cluster = EtcdCluster::start_with(1, &defaults());
     let proxy = cluster.proxy();
@@ -109,7 +109,7 @@ fn the_grpc_proxy_keeps_locks() {
 }
 
 #[test]
-#[ignore = "deep: the store tests cover the proxy in the short tier"]
+#[ignore = "slow"]
 fn the_grpc_proxy_keeps_locks_with_authentication_or_is_refused() {
     let (cluster, _) = with_jwt();
     cluster.ctl(&["auth", "enable"]);
@@ -126,7 +126,7 @@ fn the_grpc_proxy_keeps_locks_with_authentication_or_is_refused() {
 }
 
 #[test]
-#[ignore = "deep: it writes 10 000 revisions"]
+#[ignore = "slow"]
 fn a_history_that_is_never_compacted_is_a_risk() {
     let cluster = EtcdCluster::start(1);
     let is_risk = || {

@@ -51,7 +51,7 @@ fn postgres() {
 }
 
 #[test]
-#[ignore = "deep: it starts a server"]
+#[ignore = "slow"]
 fn mariadb() {
     let issuer = Authority::new();
     let (identity, ca) = (issuer.server(), issuer.ca().display().to_string());

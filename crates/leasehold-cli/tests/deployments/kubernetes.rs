@@ -159,7 +159,7 @@ fn job(log: &str) -> String {
 }
 
 #[test]
-#[ignore = "deep: it starts an API server and kubectl"]
+#[ignore = "slow"]
 fn the_documented_deployment_has_one_leader_and_fails_over() {
     platform::require_linux();
     let cluster = Cluster::start();
@@ -183,7 +183,7 @@ fn the_documented_deployment_has_one_leader_and_fails_over() {
 }
 
 #[test]
-#[ignore = "deep: it starts an API server and kubectl"]
+#[ignore = "slow"]
 fn the_documented_cron_job_runs_once_and_again_after_a_killed_run() {
     platform::require_linux();
     let cluster = Cluster::start();
@@ -208,7 +208,7 @@ fn the_documented_cron_job_runs_once_and_again_after_a_killed_run() {
 }
 
 #[test]
-#[ignore = "deep: the server caches a token for 10 s"]
+#[ignore = "slow"]
 fn a_rotated_token_costs_no_error() {
     let cluster = Cluster::start();
     let old = fs::read_to_string(cluster.account().join("token")).unwrap();
@@ -222,7 +222,7 @@ fn a_rotated_token_costs_no_error() {
 }
 
 #[test]
-#[ignore = "deep: the TTL must outlast the server's start"]
+#[ignore = "slow"]
 fn a_restarted_api_server_keeps_the_locks() {
     let mut server = KubernetesServer::start();
     Deployment::at(server.url())
@@ -233,7 +233,7 @@ fn a_restarted_api_server_keeps_the_locks() {
 }
 
 #[test]
-#[ignore = "deep: it starts an API server"]
+#[ignore = "slow"]
 fn throttling_is_reported_and_costs_no_lock() {
     let server = KubernetesServer::start();
     let url = server.url();

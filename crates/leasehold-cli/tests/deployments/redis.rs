@@ -52,7 +52,7 @@ fn fail_over_with_a_lagging_replica(set: &SentinelSet, workload: &Workload) {
 }
 
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn sentinel_planned_failover_with_a_lagging_replica() {
     let (set, url) = sentinels("off");
     Deployment::at(url)
@@ -63,7 +63,7 @@ fn sentinel_planned_failover_with_a_lagging_replica() {
 }
 
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
     let (set, url) = sentinels("require:1");
     let rules =
@@ -77,7 +77,7 @@ fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
 
 /// The promotion hangs until the Sentinels abort it, under a timeout of a third of the TTL.
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn sentinel_promotion_that_hangs() {
     let (set, url) = sentinels("off");
     set.tell_all(&["SENTINEL", "SET", "main", "failover-timeout", "10000"]);
@@ -125,13 +125,13 @@ fn partition_the_primary(replicas: &str, expect: impl FnOnce(Deployment) -> Depl
 }
 
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn sentinel_partitioned_primary_with_required_replicas() {
     partition_the_primary("require:1", |row| row.doctor(&WARNINGS[1..]).allow_losses());
 }
 
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn sentinel_partitioned_primary_with_asynchronous_replicas() {
     partition_the_primary("off", |row| {
         row.doctor(&WARNINGS[1..]).allow_overlap("risk: replicas")
@@ -139,7 +139,7 @@ fn sentinel_partitioned_primary_with_asynchronous_replicas() {
 }
 
 #[test]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 fn cluster_with_a_dead_shard() {
     let cluster = RedisCluster::start();
     for server in (0..6).map(|it| cluster.server(it)) {

@@ -121,7 +121,7 @@ fn redis_sentinel() {
 }
 
 #[test]
-#[ignore = "deep: starts a cluster"]
+#[ignore = "slow"]
 fn redis_cluster() {
     let cluster = RedisCluster::of(3, 0);
     let network = Network::to((0..3).map(|it| cluster.server(it).address()));
@@ -147,7 +147,7 @@ fn postgres() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn postgres_with_tls_and_scram() {
     let issuer = Authority::new();
     let server = PostgresServer::with_tls(&issuer.server());
@@ -163,7 +163,7 @@ fn postgres_with_tls_and_scram() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn mysql() {
     let is_mariadb = std::env::var_os("LEASEHOLD_MYSQL").is_none();
     leasehold_testkit::platform::require_that(is_mariadb, "MariaDB, whose counts are documented");
@@ -178,7 +178,7 @@ fn etcd() {
 }
 
 #[test]
-#[ignore = "deep: starts a cluster"]
+#[ignore = "slow"]
 fn etcd_cluster() {
     check_etcd("etcd, three members", 3);
 }
@@ -196,7 +196,7 @@ fn zookeeper() {
 }
 
 #[test]
-#[ignore = "deep: starts an ensemble"]
+#[ignore = "slow"]
 fn zookeeper_ensemble() {
     check_zookeeper("ZooKeeper, three servers", 3);
 }
@@ -213,7 +213,7 @@ fn check_zookeeper(row: &str, servers: usize) {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn kubernetes() {
     let server = KubernetesServer::start();
     let network = Network::to([server.address()]);
@@ -222,7 +222,7 @@ fn kubernetes() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn bucket() {
     let server = S3Server::start();
     let network = Network::to([server.address()]);

@@ -186,7 +186,7 @@ macro_rules! tests {
 
 tests!(
     etcd postgres redis s3
-    #[ignore = "deep: it starts an API server"] kubernetes
-    #[ignore = "deep: it starts a server"] mysql
-    #[ignore = "deep: it starts a server"] zookeeper
+    #[ignore = "slow"] kubernetes
+    #[ignore = "slow"] mysql
+    #[ignore = "slow"] zookeeper
 );

@@ -76,7 +76,7 @@ fn granted_ttl(url: &str) -> leasehold::Result<u64> {
 
 /// The first server keeps reporting the empty member list from its time as a standalone server.
 #[test]
-#[ignore = "deep: reconfigures an ensemble"]
+#[ignore = "slow"]
 fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     let mut ensemble = ZooKeeperEnsemble::start_with(1, &defaults());
     let first = ensemble.url();
@@ -137,7 +137,7 @@ fn the_sync_window_follows_the_servers_tick() {
 }
 
 #[test]
-#[ignore = "deep: it takes a minute"]
+#[ignore = "slow"]
 fn a_rolling_restart_behind_one_name_loses_no_lock() {
     let mut ensemble = ZooKeeperEnsemble::start_with(3, &defaults());
     Deployment::at(behind_one_name(&ensemble))
@@ -152,7 +152,7 @@ fn a_rolling_restart_behind_one_name_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: it starts an ensemble for one error"]
+#[ignore = "slow"]
 fn local_sessions_without_upgrading_are_refused_by_name() {
     let mut options = defaults();
     options.settings.push("localSessionsEnabled=true".into());

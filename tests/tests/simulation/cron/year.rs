@@ -467,19 +467,19 @@ async fn play_a_year(zone: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: plays 60,000 occurrences"]
+#[ignore = "soak"]
 async fn a_year_in_berlin() {
     play_a_year(0).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: plays 60,000 occurrences"]
+#[ignore = "soak"]
 async fn a_year_in_santiago() {
     play_a_year(1).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: plays 60,000 occurrences"]
+#[ignore = "soak"]
 async fn a_year_on_lord_howe() {
     play_a_year(2).await;
 }

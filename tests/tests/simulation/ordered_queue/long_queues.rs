@@ -353,7 +353,7 @@ async fn grants_among<P: Protocol>(waiters: u32) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: a full queue is slow to simulate"]
+#[ignore = "soak"]
 async fn waits_that_expire_do_not_stop_a_lock() {
     async fn on<P: Protocol>() {
         let few = grants_among::<P>(50).await;

@@ -27,7 +27,7 @@ macro_rules! scenes {
                 }
 
                 #[test]
-                #[ignore = "deep: thousands of schedules"]
+                #[ignore = "slow"]
                 fn every_pair_is_survived() {
                     println!("{} schedules", explore::<$protocol>(2, $scene));
                 }

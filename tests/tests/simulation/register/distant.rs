@@ -51,7 +51,7 @@ async fn a_permit_that_was_granted_lasts_its_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: the near clients are slow to simulate"]
+#[ignore = "soak"]
 async fn a_confirmation_that_nearer_clients_defeat_reports_no_outage() {
     for profile in [Profile::Plain, Profile::Postgres, Profile::MySql] {
         // The confirmation ends with the call timeout, with the wait, and after the wait.

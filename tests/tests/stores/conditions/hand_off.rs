@@ -27,7 +27,7 @@ const TTL: Duration = Duration::from_secs(12);
 const WAITS: [Duration; 2] = [Duration::from_millis(1100), Duration::from_millis(16_500)];
 
 on_deployments! {
-    #[ignore = "deep: it waits for longer than a TTL"]
+    #[ignore = "slow"]
     round_trips: proxy => |kind: Kind| {
         let most = match kind {
             Kind::Postgres | Kind::Kubernetes => 4,
@@ -77,7 +77,7 @@ async fn check_early_start(server: SocketAddr, url_at: &dyn Fn(SocketAddr) -> St
 }
 
 #[test]
-#[ignore = "deep: it starts a cluster"]
+#[ignore = "slow"]
 fn round_trips_on_three_etcd_members() {
     let cluster = EtcdCluster::start(3);
     check(
@@ -88,7 +88,7 @@ fn round_trips_on_three_etcd_members() {
 }
 
 #[test]
-#[ignore = "deep: it starts an ensemble"]
+#[ignore = "slow"]
 fn round_trips_on_three_zookeeper_servers() {
     let ensemble = ZooKeeperEnsemble::start(3);
     check(

@@ -178,7 +178,7 @@ async fn a_slow_callback_fails_no_waiting_call(store: Deployment) {
 
 /// The client reloads its token after the first refusal, and tries again.
 #[test]
-#[ignore = "deep: it starts a server"]
+#[ignore = "slow"]
 fn kubernetes_keeps_its_connection_after_a_refused_token() {
     deployment::run(deployment::start(Kind::Kubernetes), async |store| {
         // A loaded machine adds hedged requests.
@@ -200,7 +200,7 @@ async fn refusal(url: &str) -> Error {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts a server and a pooler"]
+#[ignore = "slow"]
 async fn postgres_behind_pgbouncer_is_an_outage_only_when_full() {
     use ErrorKind::{Denied, Invalid, Unavailable};
 
@@ -233,7 +233,7 @@ async fn postgres_behind_pgbouncer_is_an_outage_only_when_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts a server"]
+#[ignore = "slow"]
 async fn mysql_mariadb_refuses_blocked_accounts_and_missing_plugins() {
     let server = MariadbServer::start_with(&["--max-password-errors=1"]);
     server.sql(
@@ -252,7 +252,7 @@ async fn mysql_mariadb_refuses_blocked_accounts_and_missing_plugins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 async fn mysql_8_refuses_a_blocked_account() {
     let server = MariadbServer::mysql(&[]);
     server.sql("CREATE USER app IDENTIFIED BY 'x' FAILED_LOGIN_ATTEMPTS 1 PASSWORD_LOCK_TIME 1");
@@ -261,7 +261,7 @@ async fn mysql_8_refuses_a_blocked_account() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts a server"]
+#[ignore = "slow"]
 async fn etcd_refuses_a_password_for_a_user_without_one() {
     let server = EtcdCluster::start(1);
     server.ctl(&["user", "add", "root", "--no-password"]);
@@ -271,7 +271,7 @@ async fn etcd_refuses_a_password_for_a_user_without_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts a server"]
+#[ignore = "slow"]
 async fn zookeeper_refuses_a_session_without_the_required_login() {
     let mut options = ZooKeeperOptions::default();
     let required = ["enforce.auth.enabled=true", "enforce.auth.schemes=digest"];

@@ -26,25 +26,33 @@ const LONG_TTL: Duration = Duration::from_secs(60);
 const BRIEF: Duration = Duration::from_millis(3500);
 
 /// Runs each row on the deployments that have a capability, by default on all networked ones.
+///
+/// A row that begins with `driver` tests logic that the stores share. The slow set runs it on one
+/// store of each algorithm, and the soak set on the others.
 macro_rules! table {
+    (driver $($row:ident)+) => {$(table!(driver $row: network);)+};
     ($($row:ident)+) => {$(table!($row: network);)+};
+    (driver $row:ident: $capability:ident $(, except $($except:tt)+)?) => {
+        table!(@$capability [ignore = "soak"] $row $capability $($($except)+)?);
+    };
     ($row:ident: $capability:ident $(, except $($except:tt)+)?) => {
-        table!(@$capability $row $capability $($($except)+)?);
+        table!(@$capability [ignore = "slow"] $row $capability $($($except)+)?);
     };
     (@swap $($row:tt)+) => { table!(@tests [] $($row)+); };
     (@quorum $($row:tt)+) => { table!(@tests [] $($row)+); };
-    (@tests [$($also:tt)*] $row:ident $capability:ident $($except:tt)*) => {
+    (@tests [$($also:tt)*] [$mark:meta] $row:ident $capability:ident $($except:tt)*) => {
         leasehold_testkit::on_deployments! {
-            #[ignore = "deep: it waits for renewals"]
+            #[$mark]
             $row: $capability => |kind| deployment::run(deployment::start(kind), $row);
+            slow: etcd postgres redis redlock;
             except: $($except)*;
             $($also)*
         }
     };
-    (@$with_zookeeper:ident $row:ident $($rest:tt)+) => {
+    (@$with_zookeeper:ident $mark:tt $row:ident $($rest:tt)+) => {
         table!(
             @tests [also: zookeeper_plain => deployment::run(deployment::zookeeper_plain(), $row);]
-            $row $($rest)+
+            $mark $row $($rest)+
         );
     };
 }

@@ -21,7 +21,7 @@ async fn check(url: &str, afflict: impl Future<Output = ()> + Send) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for renewals"]
+#[ignore = "slow"]
 async fn bucket_object_hangs() {
     let server = S3Server::start();
     let proxy = Proxy::start(server.address()).await;
@@ -30,14 +30,14 @@ async fn bucket_object_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for renewals"]
+#[ignore = "slow"]
 async fn redis_key_is_denied() {
     let server = RedisServer::start();
     check(&server.url(), async { deny_key(&server) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for renewals"]
+#[ignore = "slow"]
 async fn redlock_key_is_denied() {
     let nodes = Redlock::of(3);
     check(&nodes.url(), async { nodes.0.iter().for_each(deny_key) }).await;
@@ -48,7 +48,7 @@ fn deny_key(server: &RedisServer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for renewals"]
+#[ignore = "slow"]
 async fn etcd_key_is_denied() {
     let server = EtcdCluster::start(1);
     let run = |command: &str| server.ctl(&Vec::from_iter(command.split(' ')));
@@ -74,7 +74,7 @@ async fn etcd_key_is_denied() {
 const LATE: Duration = Duration::from_millis(1500);
 
 on_deployments! {
-    #[ignore = "deep: it waits for renewals"]
+    #[ignore = "slow"]
     a_late_name_keeps_its_lock: network => |kind| block_on(Box::pin(late_name(kind)));
     except: kubernetes => "TLS hides the names from a proxy",
         etcd postgres redis redis_sentinel zookeeper

@@ -25,7 +25,7 @@ table!(a_distant_waiter_gets_its_turn: proxy);
 
 // Its waiters and server need most of a core. With less, the server is overloaded, and so cannot renew.
 leasehold_testkit::on_deployments! {
-    #[ignore = "deep: it waits for renewals"]
+    #[ignore = "slow"]
     a_full_queue_costs_no_lock: proxy => |kind| deployment::run_alone(deployment::start(kind), a_full_queue_costs_no_lock);
     also: zookeeper_plain => deployment::run_alone(deployment::zookeeper_plain(), a_full_queue_costs_no_lock);
 }
@@ -39,19 +39,19 @@ async fn a_distant_waiter_gets_its_turn(store: Deployment) {
 }
 
 #[test]
-#[ignore = "deep: its waiters poll"]
+#[ignore = "slow"]
 fn a_free_lock_does_not_lie_idle_behind_a_pooler() {
     deployment::run(deployment::pgbouncer(), a_free_lock_does_not_lie_idle);
 }
 
 #[test]
-#[ignore = "deep: its waiters poll"]
+#[ignore = "slow"]
 fn a_distant_waiter_gets_its_turn_behind_a_pooler() {
     deployment::run(deployment::pgbouncer(), a_distant_waiter_gets_its_turn);
 }
 
 #[tokio::test]
-#[ignore = "deep: it measures latency"]
+#[ignore = "slow"]
 async fn a_free_lock_does_not_lie_idle_in_a_file() {
     let store = Kind::File.start();
     let network = Proxied {
@@ -63,7 +63,7 @@ async fn a_free_lock_does_not_lie_idle_in_a_file() {
 }
 
 #[test]
-#[ignore = "deep: its waiters poll"]
+#[ignore = "slow"]
 fn a_free_lock_does_not_lie_idle_in_a_bucket() {
     deployment::block_on(Box::pin(async {
         let server = S3Server::start();

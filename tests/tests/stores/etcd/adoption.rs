@@ -16,7 +16,7 @@ use crate::common::{connect, retry, until};
 const EXTENSION: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-#[ignore = "deep: most of an extension must pass"]
+#[ignore = "slow"]
 async fn the_marker_outlasts_an_extension_that_its_adoption_restarts() {
     let cluster = EtcdCluster::start(1);
     let url = cluster.url();

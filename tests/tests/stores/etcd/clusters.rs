@@ -39,7 +39,7 @@ async fn hosts_of_different_clusters_are_refused() {
 
 /// The hosts are asked beside the first read, but their time to answer starts after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits out a timeout"]
+#[ignore = "slow"]
 async fn an_outage_while_connecting_does_not_skip_the_comparison() {
     compare_after_an_outage(Proxy::refuse, Duration::from_secs(20)).await;
     // The time to answer falls between two probes of the silent connection.
@@ -69,7 +69,7 @@ async fn compare_after_an_outage(begin: fn(&Proxy), timeout: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for slow handshakes"]
+#[ignore = "slow"]
 async fn slow_handshakes_do_not_skip_the_comparison() {
     let (first, second) = (EtcdCluster::start(1), EtcdCluster::start(1));
     let hosts = [
@@ -100,7 +100,7 @@ fn twins<const N: usize>() -> [EtcdCluster; N] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts three servers for one error"]
+#[ignore = "slow"]
 async fn a_stalled_host_does_not_hide_that_the_others_are_separate() {
     let servers = twins::<3>();
     let [first, second, stalled] = [
@@ -126,7 +126,7 @@ async fn a_stalled_host_does_not_hide_that_the_others_are_separate() {
 
 /// A server counts lease IDs up from its member ID and start time, so those of twins can collide.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts two servers for one error"]
+#[ignore = "slow"]
 async fn the_comparison_revokes_no_lease_of_another_client() {
     let [first, second] = twins();
     let last_ids = [first.grant_lease(0), second.grant_lease(0)];
@@ -152,7 +152,7 @@ async fn the_comparison_revokes_no_lease_of_another_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts two servers for one error"]
+#[ignore = "slow"]
 async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one_are_not() {
     let [first, second] = twins();
     let url = format!("{},{}", first.url(), second.address(0));
@@ -190,7 +190,7 @@ async fn two_addresses_of_a_server_that_grants_no_lease_work_with_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for slow replies"]
+#[ignore = "slow"]
 async fn many_distant_addresses_of_one_server_are_verified_within_the_timeout() {
     let cluster = EtcdCluster::start(1);
     let mut aliases = Vec::new();

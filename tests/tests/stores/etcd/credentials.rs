@@ -145,7 +145,7 @@ async fn a_holder_and_a_waiter_survive_a_new_password_and_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for tokens to expire"]
+#[ignore = "slow"]
 async fn a_callback_that_hangs_or_fails_costs_no_lock_when_tokens_expire() {
     let options = EtcdOptions {
         arguments: vec!["--auth-token-ttl=1".into(), "--bcrypt-cost=4".into()],
@@ -177,7 +177,7 @@ async fn a_callback_that_hangs_or_fails_costs_no_lock_when_tokens_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waiters retry for 30 s"]
+#[ignore = "slow"]
 async fn refused_logins_back_off_and_a_new_password_is_used_after_a_gap() {
     let cluster = EtcdCluster::start(1);
     enable_auth(&cluster);

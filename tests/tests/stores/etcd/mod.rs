@@ -93,13 +93,13 @@ async fn b20_any_one_of_three_members_may_be_gone() {
 }
 
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn processes_at_three_members_exclude_each_other_whatever_befalls_them() {
     cluster::chaos::at(three(), EtcdCluster::TTL, ACTOR, Path::new(HISTORIES));
 }
 
 #[test]
-#[ignore = "deep: it takes minutes"]
+#[ignore = "slow"]
 fn processes_at_one_member_exclude_each_other_whatever_befalls_it() {
     cluster::chaos::at(
         EtcdCluster::start(1),

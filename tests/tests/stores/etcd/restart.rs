@@ -34,7 +34,7 @@ async fn a_release_during_a_restart_reports_no_loss() {
 
 /// A restart gives every lease its full length again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for a period"]
+#[ignore = "slow"]
 async fn a_restart_does_not_cost_a_periodic_job_its_next_period() {
     const PERIOD: Duration = Duration::from_secs(10);
     let mut cluster = EtcdCluster::start(1);

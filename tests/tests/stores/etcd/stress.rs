@@ -234,7 +234,7 @@ async fn dials_while_busy(client: &Client, filter: &Filter) -> Option<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for probes, and needs seconds without a stall"]
+#[ignore = "slow"]
 async fn a_lagging_connection_that_delivers_replies_is_replaced_only_once() {
     let cluster = EtcdCluster::start(1);
     let filter = Filter::start(cluster.address(0)).await;

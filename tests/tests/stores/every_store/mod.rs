@@ -35,35 +35,35 @@ fn in_turn(kind: Kind, spawn: fn(&Site, &mut JoinSet<()>)) {
 }
 
 on_deployments! {
-    #[ignore = "deep: each client needs TLS handshakes"]
+    #[ignore = "slow"]
     a_fault_at_any_step_gives_no_false_answer_and_leaves_nothing: proxy
         => |kind| in_turn(kind, matrix::each_step);
     short: bucket etcd mysql postgres redis redlock zookeeper;
 }
 
 on_deployments! {
-    #[ignore = "deep: each client needs TLS handshakes"]
+    #[ignore = "slow"]
     an_outage_confirms_nothing_and_only_a_long_one_ends_a_lock: proxy
         => |kind| in_turn(kind, holder::outages);
     short: bucket etcd mysql postgres redis redlock zookeeper;
 }
 
 on_deployments! {
-    #[ignore = "deep: the servers are slow to start or to connect to"]
+    #[ignore = "slow"]
     a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease: any
         => |kind| in_turn(kind, workload::run);
     short: bucket etcd file mysql postgres redis redlock zookeeper;
 }
 
 on_deployments! {
-    #[ignore = "deep: it waits for leases to end"]
+    #[ignore = "slow"]
     locks_of_killed_and_stopped_processes_pass_on: any
         => |kind| Store::of(kind).run(process::run);
     short: etcd file postgres redis zookeeper;
 }
 
 on_deployments! {
-    #[ignore = "deep: it starts a server"]
+    #[ignore = "slow"]
     the_table_of_deployments_has_the_store_s_capabilities: any => |kind: Kind| {
         Store::of(kind).run(move |site, _| {
             let able = site.witness.capabilities();

@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_secs(6);
 const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-#[ignore = "deep: ten thousand names"]
+#[ignore = "slow"]
 async fn b31_ten_thousand_semaphores_leave_nothing_but_counters() {
     let server = RedisServer::start();
     let client = connect_with_defaults(&server.url()).await;

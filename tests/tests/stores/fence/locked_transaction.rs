@@ -240,7 +240,7 @@ macro_rules! tests {
             }
 
             #[test]
-            #[ignore = "deep: waits for 30 seconds"]
+            #[ignore = "slow"]
             fn a_claim_behind_an_open_transaction_ends_after_the_default_wait() {
                 let url = $server().place;
                 run(async {

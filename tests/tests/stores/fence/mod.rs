@@ -27,7 +27,7 @@ macro_rules! kinds {
             }
 
             #[test]
-            #[ignore = "deep: many processes for several seconds"]
+            #[ignore = "slow"]
             fn a_crowd_that_is_stopped_and_killed_loses_no_acknowledged_update() {
                 crowd::loses_nothing(&fixture::$kind());
             }
@@ -61,7 +61,7 @@ kinds!(
     folder,
     http,
     mariadb,
-    #[ignore = "deep: the S3 server takes seconds where several write at once"]
+    #[ignore = "slow"]
     objects,
     postgres,
     redis,

@@ -172,7 +172,7 @@ fn a_disk_that_is_full_ends_nothing_while_the_store_is_young() {
 /// A process stopped at any moment, also inside the gate, makes nobody hang; one stopped inside
 /// it is named.
 #[test]
-#[ignore = "deep: stops a process at many moments"]
+#[ignore = "slow"]
 fn a_process_stopped_at_any_moment_makes_nobody_hang() {
     let home = tempdir().unwrap();
     let url = file_url(home.path());

@@ -61,7 +61,7 @@ fn ten_thousand_names_are_shared_fairly_without_overlap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: ten thousand names"]
+#[ignore = "slow"]
 async fn ten_thousand_names_are_held_at_once() {
     let home = tempdir().unwrap();
     let url = file_url(home.path());

@@ -23,14 +23,14 @@ mod zookeeper;
 use fixture::{require_all, say};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_locks_of_python_exclude_us_and_we_them() {
     require_all(&["python3"]);
     string_lock::check(&install::python, &["redis-py"], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_locks_of_node_exclude_us_and_we_them() {
     let libraries = ["redlock@5", "redlock@4", "@sesamecare-oss/redlock"];
     require_all(&["node", "npm"]);
@@ -38,7 +38,7 @@ async fn b18_locks_of_node_exclude_us_and_we_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_locks_of_php_exclude_us_and_we_them() {
     require_all(&["php"]);
     string_lock::check(&install::php, &["laravel"], 1).await;
@@ -46,7 +46,7 @@ async fn b18_locks_of_php_exclude_us_and_we_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_locks_of_go_exclude_us_and_we_them() {
     let libraries = ["redsync", "bsm/redislock"];
     require_all(&["go"]);
@@ -54,7 +54,7 @@ async fn b18_locks_of_go_exclude_us_and_we_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_redlocks_of_python_exclude_us_on_the_same_nodes_and_we_them() {
     let libraries = ["redlock-ng", "pottery"];
     require_all(&["python3"]);
@@ -62,7 +62,7 @@ async fn b18_redlocks_of_python_exclude_us_on_the_same_nodes_and_we_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_redlocks_of_node_exclude_us_on_the_same_nodes_and_we_them() {
     let libraries = ["redlock@5", "redlock@4", "@sesamecare-oss/redlock"];
     require_all(&["node", "npm"]);
@@ -70,7 +70,7 @@ async fn b18_redlocks_of_node_exclude_us_on_the_same_nodes_and_we_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_redlocks_of_go_exclude_us_on_the_same_nodes_and_we_them() {
     require_all(&["go"]);
     string_lock::check(&install::go, &["redsync"], 3).await;
@@ -78,7 +78,7 @@ async fn b18_redlocks_of_go_exclude_us_on_the_same_nodes_and_we_them() {
 
 /// It keeps a hash where we keep a string, so neither can join the other, and neither harms it.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_redisson_and_we_refuse_each_other_with_a_clear_word() {
     require_all(&["java", "mvn"]);
     redisson::check(&install::java).await;
@@ -86,28 +86,28 @@ async fn b18_redisson_and_we_refuse_each_other_with_a_clear_word() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_etcdctl_and_we_stand_in_one_queue() {
     require_all(&["etcd", "etcdctl"]);
     etcd::check_etcdctl().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_go_s_etcd_client_and_we_stand_in_one_queue() {
     require_all(&["etcd", "go"]);
     etcd::check_go(&install::go_etcd()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_kazoo_and_we_stand_in_one_queue() {
     require_all(&["java", "python3"]);
     zookeeper::check(&install::python_zookeeper(), "lock", "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
+#[ignore = "needs other lock libraries"]
 async fn b18_curator_and_we_stand_in_one_queue() {
     require_all(&["java", "mvn"]);
     let driver = install::java_zookeeper();

@@ -76,7 +76,7 @@ async fn an_exec_plugin_runs_again_only_when_its_token_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: the plugin outlasts the connect timeout"]
+#[ignore = "slow"]
 async fn a_slow_exec_plugin_is_named_and_runs_once() {
     let Namespace { server, name, .. } = Namespace::new();
     let folder = tempfile::tempdir().unwrap();

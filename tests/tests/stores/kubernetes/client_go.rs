@@ -43,7 +43,7 @@ const ROUNDS: [(&[Kind], u32, End); 9] = [
 ];
 
 #[test]
-#[ignore = "deep: it builds client-go"]
+#[ignore = "needs client-go"]
 fn client_go_and_leasehold_exclude_each_other_through_crashes() {
     let (program, namespace) = (build(), Namespace::new());
     let (server, ttl) = (namespace.server, TTL.as_millis().to_string());

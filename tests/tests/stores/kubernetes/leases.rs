@@ -190,7 +190,7 @@ async fn notifications_go_on_after_the_watch_was_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it holds a lock for two TTLs"]
+#[ignore = "slow"]
 async fn an_idle_holder_makes_three_requests_per_ttl() {
     let (namespace, ttl) = (Namespace::new(), Duration::from_secs(9));
     let proxy = Proxy::start(namespace.server.address()).await;
@@ -205,7 +205,7 @@ async fn an_idle_holder_makes_three_requests_per_ttl() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it starts kubectl"]
+#[ignore = "slow"]
 async fn kubectl_shows_the_holder() {
     let namespace = Namespace::new();
     let lock = namespace.client().await.lock("invoices/42");

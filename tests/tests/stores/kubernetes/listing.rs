@@ -70,7 +70,7 @@ async fn a_slow_listing_shows_the_waiters_behind_another_program() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: restarts an API server"]
+#[ignore = "slow"]
 async fn a_listing_continues_after_its_token_has_expired() {
     let mut server = KubernetesServer::start();
     let namespace = server.namespace();

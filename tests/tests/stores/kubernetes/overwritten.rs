@@ -81,7 +81,7 @@ async fn a_client_that_saw_the_holder_does_not_take_an_overwritten_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it starts kubectl, and waits for a TTL"]
+#[ignore = "slow"]
 async fn a_waiter_outwaits_the_holder_after_kubectl_replace() {
     let (namespace, ttl) = (Namespace::new(), Duration::from_secs(15));
     let (holder, other) = (namespace.client().await, namespace.client().await);

@@ -46,7 +46,7 @@ async fn assert_excluded(idle: &[Client], url: &str) {
 
 /// The former primary stays writable and keeps its connections, as one that is cut off does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn redis_sentinels_are_asked_after_a_gap() {
     let (set, new) = (SentinelSet::of(1, 1), RedisServer::start());
     let idle = idle_clients(&set.url()).await;
@@ -57,7 +57,7 @@ async fn redis_sentinels_are_asked_after_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn redis_grants_nothing_after_a_gap_until_a_sentinel_responds() {
     let set = SentinelSet::of(1, 1);
     let client = connect_with_defaults(&set.url()).await;
@@ -75,7 +75,7 @@ async fn redis_grants_nothing_after_a_gap_until_a_sentinel_responds() {
 
 /// The former primary forgets the others, and so goes on serving its slots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn redis_cluster_s_slot_map_is_read_after_a_gap() {
     let cluster = RedisCluster::of(3, 0);
     let idle = idle_clients(&cluster.url()).await;
@@ -110,7 +110,7 @@ async fn redis_cluster_s_slot_map_is_read_after_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn postgres_tokens_rise_after_a_failover_in_a_gap() {
     let mut primary = PostgresServer::start();
     connect(&primary.url()).await;
@@ -127,7 +127,7 @@ async fn postgres_tokens_rise_after_a_failover_in_a_gap() {
 
 /// The former primary is read-only, and keeps its connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn mysql_tokens_rise_after_a_switchover_in_a_gap() {
     let (old, new) = (MariadbServer::start(), MariadbServer::start());
     new.sql("SET GLOBAL server_id = 2");
@@ -143,7 +143,7 @@ async fn mysql_tokens_rise_after_a_switchover_in_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn etcd_members_may_fail_in_a_gap() {
     let mut cluster = EtcdCluster::start(3);
     let idle = idle_clients(&cluster.url()).await;
@@ -176,7 +176,7 @@ async fn rotate_in_gap(url: &str, gap: Duration, rotate: impl FnOnce()) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn redis_passwords_rotate_in_a_gap() {
     let (set, cluster) = (SentinelSet::of(1, 1), RedisCluster::of(1, 0));
     let server = RedisServer::start();
@@ -199,7 +199,7 @@ async fn redis_passwords_rotate_in_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits until clients are idle"]
+#[ignore = "slow"]
 async fn postgres_passwords_rotate_in_a_gap() {
     let server = PostgresServer::start();
     server.sql("CREATE ROLE app LOGIN PASSWORD 'old'; GRANT CREATE ON DATABASE postgres TO app");
@@ -210,7 +210,7 @@ async fn postgres_passwords_rotate_in_a_gap() {
 
 /// The gap is longer than the pool keeps its other connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for a minute"]
+#[ignore = "slow"]
 async fn mysql_passwords_rotate_in_a_gap() {
     let server = MariadbServer::start_with(&[]);
     server.sql("CREATE USER app IDENTIFIED BY 'old'; GRANT ALL ON test.* TO app");

@@ -362,7 +362,7 @@ async fn upstash_s_connection_limit_is_transient() {
 
 /// The client cannot know it in advance: PUBLISH fails in scripts, or the subscriber is elsewhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: the waiter's heartbeat takes seconds"]
+#[ignore = "slow"]
 async fn a_waiter_gets_the_lock_where_scripts_cannot_publish() {
     for is_sharded in [false, true] {
         let server = RedisServer::start();

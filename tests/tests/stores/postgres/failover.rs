@@ -68,7 +68,7 @@ impl Pair {
 
 /// Notifications take a transaction of their own there. Without them a waiter polls after 3 s.
 #[tokio::test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 async fn waiters_are_notified_on_a_server_with_a_synchronous_standby() {
     let pair = Pair::start();
     Pair::set(&pair.primary, "synchronous_standby_names = '*'").await;
@@ -82,7 +82,7 @@ async fn waiters_are_notified_on_a_server_with_a_synchronous_standby() {
 
 /// The client's connection stays open, so it has to notice the new server by itself.
 #[tokio::test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 async fn fencing_tokens_rise_when_a_pooler_hides_the_failover() {
     let primary = PostgresServer::start();
     let pooler = PgBouncer::start(&primary);
@@ -99,7 +99,7 @@ async fn fencing_tokens_rise_when_a_pooler_hides_the_failover() {
 /// A standby that had fallen behind knows nothing of the last locks. Their holders restore them, and
 /// whoever gets them next has a greater fencing token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 async fn b20_a_lock_that_a_failover_forgets_is_restored_and_its_fencing_token_passed() {
     let mut pair = Pair::start();
     let client = pair.client().await;

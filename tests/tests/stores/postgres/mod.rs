@@ -98,7 +98,7 @@ async fn b18_a_server_clock_that_is_set_ends_nothing_early() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: ten thousand names"]
+#[ignore = "slow"]
 async fn ten_thousand_names_leave_nothing_behind_and_tokens_rise_all_the_same() {
     let server = PostgresServer::start();
     let pool = pool(&server, 1).await;

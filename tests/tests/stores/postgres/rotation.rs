@@ -61,7 +61,7 @@ async fn a_holder_and_a_waiter_survive_a_password_rotation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: two certificate authorities"]
+#[ignore = "slow"]
 async fn a_holder_and_a_waiter_survive_a_rotation_of_all_certificates() {
     let (server, url) = server("hostssl all app all cert");
     let (old, new) = (Authority::new(), Authority::new());

@@ -48,7 +48,7 @@ async fn tls_carries_locks_and_notifications() {
 
 /// `sqlx` has no getters for these settings.
 #[tokio::test]
-#[ignore = "deep: two certificate authorities"]
+#[ignore = "slow"]
 async fn the_password_and_certificates_of_a_pool_are_used() {
     let (server, issuer) = (PostgresServer::start(), Authority::new());
     server.sql(r#"CREATE ROLE "a@b/c" SUPERUSER LOGIN PASSWORD 'p@:%41 /'"#);

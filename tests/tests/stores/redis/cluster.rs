@@ -90,7 +90,7 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
 
 /// After a pause these calls follow a read. That names several keys, so the server refuses it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: the refused reads are retried for seconds"]
+#[ignore = "slow"]
 async fn a_lease_changes_hands_while_its_slot_migrates() {
     let cluster = RedisCluster::of(2, 0);
     let giver = connect_with_defaults(&cluster.url()).await;
@@ -104,14 +104,14 @@ async fn a_lease_changes_hands_while_its_slot_migrates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 async fn b20_what_a_promoted_member_lacks_is_restored_at_once() {
     failover::what_the_new_primary_lacks_is_restored_at_once(RedisCluster::start()).await;
 }
 
 /// The former primary answers when it resumes, before it learns of its successor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 async fn b20_a_late_renewal_from_a_replaced_primary_does_not_count() {
     let cluster = RedisCluster::of(1, 1);
     let (former, successor) = (cluster.server(0), cluster.server(1));
@@ -163,7 +163,7 @@ async fn members_without_a_hostname_are_reached_by_ip() {
 
 /// The locks of the other primaries are renewed meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 async fn b20_a_silent_primary_costs_no_lock_of_the_others() {
     let cluster = RedisCluster::start();
     let client = connect_with_defaults(&cluster.url()).await;
@@ -199,14 +199,14 @@ async fn b20_a_silent_primary_costs_no_lock_of_the_others() {
 }
 
 #[test]
-#[ignore = "deep: failovers take seconds each"]
+#[ignore = "slow"]
 fn b20_locks_in_a_cluster_are_in_use_through_twenty_failovers() {
     failover::locks_are_in_use_through_twenty_failovers(RedisCluster::start());
 }
 
 /// Each slot goes to another server. Nothing is forgotten on the way.
 #[test]
-#[ignore = "deep: there are 16384 slots"]
+#[ignore = "slow"]
 fn b15_locks_are_in_use_through_a_full_reshard() {
     let cluster = RedisCluster::start();
     let actors = Actors::start(ACTOR, &cluster.url(), 3, Dice::new(now()));
@@ -226,7 +226,7 @@ fn b15_locks_are_in_use_through_a_full_reshard() {
 }
 
 #[test]
-#[ignore = "deep: twenty failovers take minutes"]
+#[ignore = "slow"]
 fn lagging_replicas_in_a_cluster_admit_no_second_holder() {
     failover::lagging_replicas_admit_no_second_holder(&RedisCluster::start());
 }

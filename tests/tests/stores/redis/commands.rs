@@ -96,7 +96,7 @@ async fn a_missing_command_degrades_or_is_named() {
 }
 
 #[tokio::test]
-#[ignore = "deep: it starts eighty servers"]
+#[ignore = "slow"]
 async fn each_missing_command_degrades_or_is_named() {
     let rules = documented().into_iter();
     let commands = rules.filter_map(|rule| rule.strip_prefix('+')?.split('|').next());
@@ -117,7 +117,7 @@ async fn each_missing_command_degrades_or_is_named() {
 }
 
 #[tokio::test]
-#[ignore = "deep: it needs twemproxy"]
+#[ignore = "needs twemproxy"]
 async fn a_proxy_that_filters_commands_is_refused_and_not_waited_for() {
     let server = RedisServer::start();
     let proxy = Twemproxy::start(server.address());

@@ -77,7 +77,7 @@ fn assert_calls_per_grant(ttl_seconds: u64, expected: u64) {
 
 /// Whoever misses that it was served finds out by asking, soon, and in its turn.
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
     let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
     let (cycles, protocols) = if deep { (32, 2..=3) } else { (3, 3..=3) };
@@ -103,7 +103,7 @@ fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
 }
 
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn b12_nobody_is_left_behind_by_kills_restarts_and_cut_connections() {
     let mut server = RedisServer::start_with(&["--appendfsync", "always"]);
     let mut actors = start(&server.url(), 12, 2);

@@ -116,19 +116,19 @@ fn crash_thirty_times(permissions: &[&str], data: Data) {
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn no_holder_is_stopped_or_joined_on_an_emptied_server() {
     crash_thirty_times(&["+@all"], Data::Lost);
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn no_holder_is_stopped_or_joined_after_a_rollback() {
     crash_thirty_times(&["+@all"], Data::Kept);
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn no_holder_is_stopped_or_joined_without_info() {
     crash_thirty_times(&["+@all", "-@dangerous"], Data::Kept);
 }
@@ -150,7 +150,7 @@ fn fail_over_ten_times(url: &str, mut fail_over: impl FnMut() + Send) {
 }
 
 #[test]
-#[ignore = "deep: Sentinel waits 30 s before each failover"]
+#[ignore = "slow"]
 fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
     let mut set = SentinelSet::start();
     for (name, millis) in [
@@ -174,7 +174,7 @@ fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_sentinel() {
 }
 
 #[test]
-#[ignore = "deep: a cluster waits 15 s before each failover"]
+#[ignore = "slow"]
 fn no_holder_is_stopped_or_joined_with_the_stock_timeouts_of_a_cluster() {
     let mut cluster = RedisCluster::start();
     (0..6).for_each(|index| flush_scripts(cluster.server(index)));

@@ -133,7 +133,7 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
 }
 
 #[tokio::test]
-#[ignore = "deep: a cluster with replicas takes seconds to form"]
+#[ignore = "slow"]
 async fn a_shard_without_its_replica_fails_only_its_own_renewals() {
     let cluster = RedisCluster::of(2, 2);
     let (plain, mut renewals) = (Peer::join(&cluster.url()).await, Vec::new());

@@ -69,19 +69,19 @@ fn crash(times: usize, saves: bool, data: Data) {
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn fifty_crashes_admit_no_second_holder() {
     crash(50, true, Data::Kept);
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn repeated_rollbacks_to_one_snapshot_admit_no_second_holder() {
     crash(20, false, Data::Kept);
 }
 
 #[test]
-#[ignore = "deep: each crash takes several seconds"]
+#[ignore = "slow"]
 fn emptied_servers_admit_no_second_holder() {
     crash(20, false, Data::Lost);
 }

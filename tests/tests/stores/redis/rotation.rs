@@ -97,7 +97,7 @@ async fn redlock_survives_the_rotation_of_a_password_file() {
 }
 
 #[tokio::test]
-#[ignore = "deep: a cluster takes seconds to form"]
+#[ignore = "slow"]
 async fn a_cluster_survives_the_rotation_of_a_password_file() {
     let cluster = RedisCluster::of(2, 0);
     let servers = [cluster.server(0), cluster.server(1)];

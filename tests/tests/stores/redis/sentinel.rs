@@ -143,13 +143,13 @@ async fn b20_a_former_primary_tells_no_waiter_that_it_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 async fn b20_what_a_promoted_replica_lacks_is_restored_at_once() {
     failover::what_the_new_primary_lacks_is_restored_at_once(SentinelSet::start()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: a failover takes seconds"]
+#[ignore = "slow"]
 async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
     let set = SentinelSet::start();
     let client = connect_with_defaults(&set.url()).await;
@@ -165,20 +165,20 @@ async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
 }
 
 #[test]
-#[ignore = "deep: failovers take seconds each"]
+#[ignore = "slow"]
 fn b20_locks_behind_sentinels_are_in_use_through_twenty_failovers() {
     failover::locks_are_in_use_through_twenty_failovers(SentinelSet::start());
 }
 
 #[test]
-#[ignore = "deep: twenty failovers take minutes"]
+#[ignore = "slow"]
 fn lagging_replicas_behind_sentinels_admit_no_second_holder() {
     failover::lagging_replicas_admit_no_second_holder(&SentinelSet::of(2, 1));
 }
 
 /// Dead Sentinels alone stop nobody, also after a replica has been retired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for three leases to end"]
+#[ignore = "slow"]
 async fn a_holder_stops_once_neither_sentinels_nor_replicas_confirm_its_primary() {
     let set = SentinelSet::of(3, 1);
     let (primary, ttl) = (set.server(0), std::time::Duration::from_secs(6));

@@ -106,7 +106,7 @@ fn b16_b20_whatever_befalls_one_of_three_one_holds_and_tokens_rise() {
 }
 
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn tokens_rise_whatever_befalls_one_of_three_while_locks_vanish_from_the_others() {
     let faults = [faults(&[Pause]), &[Flush]].concat();
     run(3, &faults, size(60, 12_000), true);
@@ -118,7 +118,7 @@ fn b16_b20_whatever_befalls_two_of_five_one_holds_and_tokens_rise() {
 }
 
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn fencing_tokens_are_unique_and_in_order_even_while_locks_vanish() {
     let (nodes, runtime, dice) = (Nodes::start(3), Runtime::new().unwrap(), Dice::new(20));
     let (_proxies, url) = runtime.block_on(nodes.behind_proxies());

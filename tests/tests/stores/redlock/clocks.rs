@@ -38,7 +38,7 @@ fn build_stepped_clock(trigger: &Path) -> PathBuf {
 
 /// A documented limit: a key's expiry is a wall-clock time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for a lease to expire"]
+#[ignore = "slow"]
 async fn a_small_forward_clock_step_gives_two_holders() {
     require_linux();
     let folder = tempfile::tempdir().unwrap();

@@ -71,7 +71,7 @@ async fn split_votes_resolve() {
 }
 
 #[test]
-#[ignore = "deep: many processes for several seconds"]
+#[ignore = "slow"]
 fn everybody_gets_a_share() {
     let (rounds, nodes) = (size(1, 5), Nodes::start(3));
     let workload = Workload {

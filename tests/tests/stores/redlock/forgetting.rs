@@ -46,7 +46,7 @@ async fn b20_a_node_that_restarted_empty_has_no_vote_until_all_it_forgot_is_over
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits out several quarantines"]
+#[ignore = "slow"]
 async fn a_lease_survives_as_many_restarts_as_there_are_nodes() {
     let ttl = Duration::from_secs(3);
     let mut nodes = Nodes::start(3);
@@ -73,7 +73,7 @@ async fn a_lease_survives_as_many_restarts_as_there_are_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits out several quarantines"]
+#[ignore = "slow"]
 async fn fencing_tokens_rise_over_nodes_that_were_flushed() {
     let nodes = Nodes::start(3);
     let client = Client::new(nodes.store(Duration::from_secs(1)).await).unwrap();

@@ -206,7 +206,7 @@ async fn b16_a_hung_node_makes_acquiring_no_slower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits until a lease has almost expired"]
+#[ignore = "slow"]
 async fn inspect_waits_for_a_slow_node_and_the_renewal_of_a_lease_does_not() {
     let nodes = Nodes::start(3);
     let (proxies, url) = nodes.behind_proxies().await;

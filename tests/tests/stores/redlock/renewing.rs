@@ -101,7 +101,7 @@ async fn a_lease_is_on_every_free_node_when_it_is_handed_over() {
 
 /// A node that owes a reply is skipped as silent, but not by a lease whose majority includes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for a slow node"]
+#[ignore = "slow"]
 async fn a_lease_that_needs_a_slow_node_is_renewed_there() {
     let nodes = Nodes::start(3);
     let (proxies, url) = nodes.behind_proxies().await;
@@ -136,7 +136,7 @@ async fn assert_restored_within_a_second(nodes: &Nodes, client: &Client, guard: 
 
 /// The procedure of the store's page: each node is restarted once the last has the leases again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: each restarted node is excluded for 26 s"]
+#[ignore = "slow"]
 async fn a_rolling_restart_under_load_costs_no_lock() {
     let mut nodes = Nodes::start(3);
     let url = format!("{}?max_ttl=15s", nodes.0.url());

@@ -57,7 +57,7 @@ async fn b16_waiters_do_not_storm_the_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: each turn takes a second"]
+#[ignore = "slow"]
 async fn a_waiter_is_served_beside_a_loop_of_tries_on_its_client() {
     let nodes = Nodes::start(3);
     let lock = nodes.client().await.lock("polled");

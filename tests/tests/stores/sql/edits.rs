@@ -236,7 +236,7 @@ async fn mariadb_follows_the_specification_and_no_edit_spans_a_failover() {
 }
 
 #[tokio::test]
-#[ignore = "deep: MySQL starts slowly"]
+#[ignore = "slow"]
 async fn mysql_follows_the_specification_and_no_edit_spans_a_failover() {
     check_mysql(MariadbServer::mysql(&[])).await;
 }

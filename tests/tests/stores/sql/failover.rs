@@ -114,7 +114,7 @@ async fn no_write_spans_a_mariadb_failover() {
 }
 
 #[tokio::test]
-#[ignore = "deep: MySQL starts slowly"]
+#[ignore = "slow"]
 async fn no_write_spans_a_mysql_failover() {
     change_server_id(MariadbServer::mysql(&[])).await;
 }
@@ -149,7 +149,7 @@ async fn connections_from_before_a_switchover_are_closed() {
 
 /// The former server stays writable, so only a new connection shows that the address has moved.
 #[tokio::test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 async fn connections_to_a_former_address_are_closed() {
     let (old, new) = (MariadbServer::start(), MariadbServer::start());
     new.sql("SET GLOBAL server_id = 2");

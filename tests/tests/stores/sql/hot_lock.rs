@@ -192,20 +192,20 @@ async fn on_postgres(is_pooled: bool, scene: impl AsyncFn(&Site)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 async fn released_and_new_clients_get_through_on_a_saturated_postgres_name() {
     on_postgres(false, everybody_gets_through).await;
     on_postgres(true, everybody_gets_through).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 async fn released_and_new_holders_outlast_short_waits_on_postgres() {
     on_postgres(false, long_holders_keep_their_locks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 async fn released_and_new_holders_outlast_short_waits_behind_pgbouncer() {
     on_postgres(true, long_holders_keep_their_locks).await;
 }
@@ -217,13 +217,13 @@ async fn on_mariadb(scene: impl AsyncFn(&Site)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 async fn released_and_new_clients_get_through_on_a_saturated_mysql_name() {
     on_mariadb(everybody_gets_through).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 async fn released_and_new_holders_outlast_short_waits_on_mysql() {
     on_mariadb(long_holders_keep_their_locks).await;
 }

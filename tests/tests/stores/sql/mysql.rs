@@ -112,7 +112,7 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
 }
 
 #[tokio::test]
-#[ignore = "deep: a server with accounts"]
+#[ignore = "slow"]
 async fn the_documented_mysql_migration_is_enough() {
     let server = MariadbServer::start_with(&[]);
     let mut db = Database::on(&server, "migrated").await;

@@ -81,49 +81,49 @@ fn spawn<'a, S: Replicated>(
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn a_holder_learns_at_once_that_the_new_primary_has_another() {
     on_each_deployment!(lose_to_a_rival);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn a_holder_learns_of_a_switchover_on_a_connection_that_stays_open() {
     on_each_deployment!(follow_a_switchover);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn holders_restore_the_locks_that_the_standby_lacks() {
     on_each_deployment!(restore_lost_locks);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn a_name_is_free_although_the_standby_lacks_its_release() {
     on_each_deployment!(repeat_lost_releases);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn the_url_sets_the_length_of_the_grace_period() {
     on_each_deployment!(wait_for_a_long_period);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn ten_lagging_standbys_admit_no_second_holder() {
     on_each_deployment!(promote_lagging_standbys);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn switchovers_stop_no_holder_and_fail_no_call() {
     on_each_deployment!(switch_over);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn synchronous_failovers_stop_no_holder_and_fail_no_call() {
     on_each_deployment!(fail_over_synchronously);
 }
@@ -282,7 +282,7 @@ async fn fail_over_synchronously<S: Replicated>(servers: S) {
 
 /// A store does not wait for a grace period by itself, so these attempts would fail in one.
 #[tokio::test]
-#[ignore = "deep: it restarts a server"]
+#[ignore = "slow"]
 async fn a_restarted_or_emptied_postgres_grants_at_once() {
     let mut server = PostgresServer::start();
     let config = postgres::Config::from_url(&server.url()).unwrap();
@@ -298,7 +298,7 @@ async fn a_restarted_or_emptied_postgres_grants_at_once() {
 }
 
 #[tokio::test]
-#[ignore = "deep: it restarts a server"]
+#[ignore = "slow"]
 async fn a_restarted_or_emptied_mariadb_grants_at_once() {
     let mut server = MariadbServer::start();
     let config = mysql::Config::from_url(&server.url()).unwrap();

@@ -117,7 +117,7 @@ async fn mysql_replaces_the_connections_of_a_rotated_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: the short tier rotates the user of a callback"]
+#[ignore = "slow"]
 async fn postgres_follows_the_rotated_user_of_a_pool() {
     let server = postgres_with_users().await;
     let url = |user: u32| format!("postgres://u{user}:secret@{}/postgres", server.address());
@@ -134,7 +134,7 @@ async fn postgres_follows_the_rotated_user_of_a_pool() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: the short tier rotates the user of a callback"]
+#[ignore = "slow"]
 async fn mysql_follows_the_rotated_user_of_a_pool() {
     let server = mysql_with_users().await;
     let url = |user: u32| format!("mysql://u{user}:secret@{}/test", server.address());

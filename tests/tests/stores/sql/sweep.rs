@@ -55,7 +55,7 @@ async fn one_pass_clears_all_expired_rows_and_reads_no_live_one<R: Register>(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: clears thousands of rows"]
+#[ignore = "slow"]
 async fn a_sweep_on_postgres_clears_all_expired_rows_and_reads_no_live_one() {
     let server = PostgresServer::start();
     leave_holds(&server.url()).await;
@@ -82,7 +82,7 @@ async fn a_sweep_on_postgres_clears_all_expired_rows_and_reads_no_live_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: clears thousands of rows"]
+#[ignore = "slow"]
 async fn a_sweep_on_mysql_clears_all_expired_rows_and_reads_no_live_one() {
     let server = MariadbServer::start();
     leave_holds(&server.url()).await;
@@ -129,7 +129,7 @@ async fn a_walk_ends_beside_rising_names<R: Register>(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for a walk"]
+#[ignore = "slow"]
 async fn a_walk_on_postgres_ends_beside_rising_names() {
     let server = PostgresServer::start();
     let config = postgres::Config::from_url(&server.url()).unwrap();
@@ -155,7 +155,7 @@ fn insert_free(server: &MariadbServer, start: &str, count: u32, minutes: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for a walk"]
+#[ignore = "slow"]
 async fn a_walk_on_mysql_ends_beside_rising_names() {
     let server = MariadbServer::start();
     let config = mysql::Config::from_url(&server.url()).unwrap();
@@ -165,7 +165,7 @@ async fn a_walk_on_mysql_ends_beside_rising_names() {
 
 /// At 1500 names a second, that leaves 40 ms for each request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: deletes thousands of rows"]
+#[ignore = "slow"]
 async fn mysql_purges_sixty_free_rows_per_request() {
     let server = MariadbServer::start();
     let proxy = Proxy::start(server.address()).await;

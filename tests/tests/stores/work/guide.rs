@@ -14,7 +14,7 @@ fn the_guide_has_the_program_that_is_tested() {
 }
 
 #[tokio::test]
-#[ignore = "deep: the program waits for five seconds, and then works for ten"]
+#[ignore = "slow"]
 async fn the_first_program_gives_up_on_a_held_lock_and_takes_a_free_one() {
     let server = RedisServer::start();
     let url = server.url();

@@ -215,7 +215,7 @@ async fn work_that_failed_or_lost_its_lock_is_no_success() {
 }
 
 on_deployments! {
-    #[ignore = "deep: it waits for a TTL"]
+    #[ignore = "slow"]
     b10_a_busy_worker_thread_costs_no_lock: any => |kind: Kind| busy_worker(&kind.start().url());
     short: file redis;
     also: redis_with_replicas => {
@@ -265,7 +265,7 @@ fn busy_worker(url: &str) {
 }
 
 on_deployments! {
-    #[ignore = "deep: the exit waits only for a second, which needs idle cores"]
+    #[ignore = "slow"]
     leaving_main_frees_the_lock: any => leave_main;
     short: redis;
     except: file => "its locks end with their process";

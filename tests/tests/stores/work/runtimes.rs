@@ -22,7 +22,7 @@ use super::single_threaded;
 use crate::common::{SOON, connect, cycle, logger, patient, until};
 
 on_deployments! {
-    #[ignore = "deep: it starts a server"]
+    #[ignore = "slow"]
     a_client_outlives_the_runtime_that_connected: any => |kind: Kind| {
         let servers = kind.start();
         outlives_its_runtime(connect(&servers.url()));
@@ -31,7 +31,7 @@ on_deployments! {
 }
 
 #[test]
-#[ignore = "deep: it starts two servers"]
+#[ignore = "slow"]
 fn a_client_from_a_pool_outlives_the_runtime_that_connected() {
     // The pools have tasks of their own.
     let pools = single_threaded();
@@ -143,7 +143,7 @@ async fn clients_are_spread_over_a_bounded_number_of_threads() {
 }
 
 on_deployments! {
-    #[ignore = "deep: a try waits only for a second, which needs idle cores"]
+    #[ignore = "slow"]
     a_try_after_a_drop_finds_the_lock_free: any => try_after_drop;
     short: file;
 }

@@ -40,7 +40,7 @@ async fn hold<T: Send>(_guard: T) {
 }
 
 on_deployments! {
-    #[ignore = "deep: the exit waits only for a second, which needs idle cores"]
+    #[ignore = "slow"]
     blocking_work_keeps_its_lock_until_the_exit: any => work_after_main;
     short: redis;
 }
@@ -66,7 +66,7 @@ fn work_after_main(kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "deep: the exit waits only for a second, which needs idle cores"]
+    #[ignore = "slow"]
     a_job_that_main_abandons_is_recorded_as_failed: jobs => abandon_jobs;
     short: redis;
 }
@@ -93,7 +93,7 @@ fn abandon_jobs(kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "deep: it waits for a TTL"]
+    #[ignore = "slow"]
     a_lock_that_a_shutdown_dropped_ends_with_its_ttl: any => ends_with_its_ttl;
     short: file;
 }

@@ -38,7 +38,7 @@ async fn restrict(ensemble: &ZooKeeperEnsemble, password: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: TLS is slow to start in Java"]
+#[ignore = "slow"]
 async fn sessions_survive_a_new_password_and_certificate() {
     let (pki, port) = (Pki::new(), Port::reserve());
     let options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
@@ -74,7 +74,7 @@ async fn sessions_survive_a_new_password_and_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: TLS is slow to start in Java"]
+#[ignore = "slow"]
 async fn wrong_certificates_are_refused_and_a_right_one_is_a_creator() {
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let (pki, port) = (Pki::new(), Port::reserve());
@@ -110,7 +110,7 @@ async fn wrong_certificates_are_refused_and_a_right_one_is_a_creator() {
 
 /// The session outlives the refusal, and would keep the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: TLS is slow to start in Java"]
+#[ignore = "slow"]
 async fn a_release_while_the_certificate_is_refused_is_made_up_for() {
     let (pki, port) = (Pki::new(), Port::reserve());
     let options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
@@ -157,7 +157,7 @@ impl Rotation {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for the idle timeout"]
+#[ignore = "slow"]
 async fn a_new_process_works_beside_a_client_that_was_idle_through_a_rotation() {
     let rotation = Rotation::new();
     let idle = rotation.connect("1s").await;
@@ -173,7 +173,7 @@ async fn a_new_process_works_beside_a_client_that_was_idle_through_a_rotation() 
 
 /// The idle client needs both passwords, so the node of its name lists both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for the idle timeout"]
+#[ignore = "slow"]
 async fn a_busy_client_works_beside_one_that_was_idle_through_a_rotation() {
     let rotation = Rotation::new();
     let (busy, idle) = (rotation.connect("1h").await, rotation.connect("1s").await);

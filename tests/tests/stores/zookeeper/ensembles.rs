@@ -8,7 +8,7 @@ use leasehold_testkit::servers::{ZooKeeperEnsemble, refusing_address};
 use crate::common::{assert_error, connect, patient};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts two servers for one error"]
+#[ignore = "slow"]
 async fn servers_of_different_ensembles_are_refused_and_one_that_is_down_is_reported() {
     let (first, second) = (ZooKeeperEnsemble::start(1), ZooKeeperEnsemble::start(1));
     let url = format!("{},{}", first.url(), second.address(0));
@@ -29,7 +29,7 @@ async fn servers_of_different_ensembles_are_refused_and_one_that_is_down_is_repo
 
 /// The client library picks a server at random, so one connection would prove little.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it connects many times"]
+#[ignore = "slow"]
 async fn one_silent_server_fails_no_connection_without_tls() {
     let (server, silent) = (
         ZooKeeperEnsemble::start(1),

@@ -58,7 +58,7 @@ async fn b03_how_long_a_dead_holder_blocks_others_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: restarts each of three servers"]
+#[ignore = "slow"]
 async fn b20_any_one_of_three_servers_may_be_gone() {
     let mut site = Site::with_ttl(three(10), LONG).await;
     cluster::outage::one_server_at_a_time_is_gone(&mut site).await;
@@ -68,14 +68,14 @@ async fn b20_any_one_of_three_servers_may_be_gone() {
 }
 
 #[test]
-#[ignore = "deep: it takes minutes"]
+#[ignore = "slow"]
 fn processes_at_three_servers_exclude_each_other_whatever_befalls_them() {
     let ttl = Duration::from_secs(8);
     cluster::chaos::at(three(4), ttl, ACTOR, Path::new(HISTORIES));
 }
 
 #[test]
-#[ignore = "deep: it takes minutes"]
+#[ignore = "slow"]
 fn processes_at_one_server_exclude_each_other_whatever_befalls_it() {
     cluster::chaos::at(
         ZooKeeperEnsemble::start(1),

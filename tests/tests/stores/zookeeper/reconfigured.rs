@@ -35,7 +35,7 @@ async fn assert_expires_before_the_next_grant(server: &ZooKeeperEnsemble, guard:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for a whole TTL"]
+#[ignore = "slow"]
 async fn a_holder_keeps_its_lock_within_a_shortened_session() {
     let (server, proxy, guard) = shortened(|_| ()).await;
     let deadline = guard.deadline();
@@ -53,7 +53,7 @@ async fn a_holder_keeps_its_lock_within_a_shortened_session() {
 
 /// The server applies the new timeout when it gets the request, whatever becomes of its response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it waits for a whole session"]
+#[ignore = "slow"]
 async fn a_session_is_not_shortened_behind_its_holder_s_back() {
     let (server, proxy, guard) = shortened(Proxy::refuse).await;
     proxy.swallow_replies();
@@ -64,7 +64,7 @@ async fn a_session_is_not_shortened_behind_its_holder_s_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it restarts a server"]
+#[ignore = "slow"]
 async fn the_sync_window_is_estimated_again_after_a_reconnect() {
     let with_tick = |tick| ZooKeeperOptions {
         tick,
@@ -91,7 +91,7 @@ async fn the_sync_window_is_estimated_again_after_a_reconnect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it restarts a server twice"]
+#[ignore = "slow"]
 async fn a_session_that_became_too_short_is_replaced_once_the_limit_is_raised_again() {
     let mut server = ZooKeeperEnsemble::start(1);
     let client = connect(&format!(

@@ -21,7 +21,7 @@ fn backup() -> String {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     copying_a_crontab_changes_no_verdict: jobs => |kind| copy(&Store::on(kind));
     short: file;
 }
@@ -112,7 +112,7 @@ fn the_runner_stores_the_age_of_a_line_that_is_added_and_under_cron_that_of_a_ne
 
 /// A store that was down or emptied in the file's first minute gets the age within an hour.
 #[test]
-#[ignore = "deep: needs faketime"]
+#[ignore = "needs faketime"]
 fn under_cron_the_runner_stores_the_age_of_an_old_file_at_the_full_hour() {
     let (store, line) = (&Store::new(), backup());
     deploy(store, &line, 72);

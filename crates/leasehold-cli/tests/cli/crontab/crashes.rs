@@ -7,7 +7,7 @@ use super::{ask, job, write};
 use crate::kit::{Running, Store, wait_until};
 
 #[test]
-#[ignore = "deep: starts a server, and waits for two TTLs"]
+#[ignore = "slow"]
 fn after_a_crash_list_shows_no_false_age_and_a_manual_run_says_why_it_waits() {
     let store = &Store::on(Kind::Postgres);
     let boot = "r=/proc/sys/kernel/random; cat $r/uuid > id; \

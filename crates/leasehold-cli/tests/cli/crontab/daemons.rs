@@ -40,7 +40,7 @@ fn a_line_that_times_out_or_is_killed_keeps_its_lock_until_its_work_has_ended() 
 }
 
 #[test]
-#[ignore = "deep: needs root, and su takes seconds to exit"]
+#[ignore = "needs root"]
 fn work_under_timeout_and_su_keeps_its_lines_lock() {
     require_root();
     assert!(keeps_lock(

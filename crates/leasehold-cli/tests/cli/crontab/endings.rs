@@ -87,7 +87,7 @@ impl Outage {
 }
 
 #[test]
-#[ignore = "deep: waits through an outage"]
+#[ignore = "slow"]
 fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
     for loses_data in [false, true] {
         let outage = Outage::begin("--retry-failed");
@@ -120,7 +120,7 @@ fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
 }
 
 #[test]
-#[ignore = "deep: waits through an outage"]
+#[ignore = "slow"]
 fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
     let outage = Outage::begin("--retry-failed --no-record");
     // The runner passes only its second signal on.
@@ -134,7 +134,7 @@ fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
 }
 
 #[test]
-#[ignore = "deep: waits through an outage"]
+#[ignore = "slow"]
 fn a_retried_release_warns_that_its_lock_is_gone() {
     let outage = Outage::begin("");
     outage.server.cli(&["FLUSHALL"]);
@@ -147,7 +147,7 @@ fn a_retried_release_warns_that_its_lock_is_gone() {
 }
 
 #[test]
-#[ignore = "deep: waits through an outage"]
+#[ignore = "slow"]
 fn a_failure_during_an_outage_is_reported_once_while_its_record_is_retried() {
     for (mode, status) in [("", 0), (" --once", 1), (" --now job", 3)] {
         let arguments = format!("crontab run{mode}");
@@ -175,7 +175,7 @@ fn a_failure_during_an_outage_is_reported_once_while_its_record_is_retried() {
 }
 
 #[test]
-#[ignore = "deep: waits through an outage"]
+#[ignore = "slow"]
 fn a_success_during_an_outage_runs_no_hook_and_its_duration_omits_the_retries() {
     let outage = Outage::of("crontab run --log-format json", HOOK, "", "true");
     let until_retries = outage.began.elapsed();

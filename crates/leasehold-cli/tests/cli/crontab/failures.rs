@@ -132,7 +132,7 @@ fn a_hook_that_hangs_delays_no_job_and_ends_with_the_second_signal() {
 }
 
 #[test]
-#[ignore = "deep: takes a minute"]
+#[ignore = "slow"]
 fn a_hook_that_hangs_is_killed_after_a_minute() {
     let (store, hook) = (&Store::new(), Marker::new());
     let runner = start_hanging_hook(store, &hook);

@@ -198,7 +198,7 @@ fn assert_metric(store: &Store, gauge: &str) {
 }
 
 #[test]
-#[ignore = "deep: waits for the next minute"]
+#[ignore = "slow"]
 fn a_runner_notices_an_emptied_redis_in_the_next_minute_in_which_it_calls() {
     let (mut server, store) = server();
     let lines = [
@@ -253,7 +253,7 @@ fn the_metrics_and_the_json_show_which_jobs_are_unconfirmed() {
 
 #[test]
 #[cfg(feature = "serve")]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_dashboard_marks_an_unconfirmed_job_and_says_what_to_do() {
     let (server, store, _) = &crashed();
     outlast_the_crash(server, store);
@@ -303,7 +303,7 @@ fn a_blocked_line_that_has_run_before_announces_a_late_start() {
 }
 
 #[test]
-#[ignore = "deep: waits for the first half of a minute"]
+#[ignore = "slow"]
 fn the_runner_announces_no_late_start_for_an_occurrence_from_before_a_restart() {
     let (mut server, store) = server();
     wait_until("the minute is young", || seconds() % 60 <= 25);

@@ -41,7 +41,7 @@ fn overlap(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     runs_overlap_and_a_late_failure_fails_the_check: jobs => |kind| overlap(&Store::on(kind));
     short: file redis;
 }
@@ -109,7 +109,7 @@ fn crash(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     a_killed_run_is_no_success_and_fails_the_check: jobs => |kind| crash(&Store::on(kind));
     short: file redis;
 }

@@ -206,7 +206,7 @@ fn a_resume_by_prefix_reaches_the_lines_without_a_record_of_their_schedule() {
 }
 
 #[test]
-#[ignore = "deep: counts occurrences for seconds"]
+#[ignore = "slow"]
 fn a_long_pause_is_stored_for_every_line_before_its_runs_are_counted() {
     let store = &Store::new();
     write(
@@ -235,7 +235,7 @@ fn a_long_pause_is_stored_for_every_line_before_its_runs_are_counted() {
 }
 
 #[test]
-#[ignore = "deep: waits for three timeouts"]
+#[ignore = "slow"]
 fn a_pause_that_an_outage_interrupts_reports_what_it_has_changed() {
     let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
     let proxy = runtime.block_on(Proxy::start(server.address()));
@@ -299,7 +299,7 @@ fn a_pause_that_cannot_be_read_is_an_outage() {
 }
 
 #[test]
-#[ignore = "deep: needs jq"]
+#[ignore = "needs jq"]
 fn the_documented_deploy_leaves_the_pause_of_somebody_else() {
     let script = include_str!("../../../../../examples/pause-and-deploy.sh");
     let script = script.replace(
@@ -401,13 +401,13 @@ fn run_through_a_pause(store: &Store, other_cli: &Path) {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes three minutes"]
+    #[ignore = "slow"]
     two_runners_obey_a_pause_of_their_whole_crontab: jobs =>
         |kind| run_through_a_pause(&Store::on(kind), Path::new(CURRENT));
 }
 
 on_deployments! {
-    #[ignore = "deep: takes three minutes, and needs the previous release"]
+    #[ignore = "release"]
     released_and_new_runners_obey_a_pause_of_their_whole_crontab: jobs => |kind| {
         let (store, released) = (&Store::on(kind), previous_cli());
         run_through_a_pause(store, &released);

@@ -136,7 +136,7 @@ fn ask_previous(store: &Store, arguments: &str) -> Said {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_and_current_hosts_share_a_file_in_both_orders() {
     let (store, due) = (&Store::new(), &due_now());
     let ask_on = |host, arguments| match host {
@@ -162,7 +162,7 @@ fn released_and_current_hosts_share_a_file_in_both_orders() {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_hosts_ignore_a_lines_age_and_run_what_import_writes() {
     let (store, due) = (&Store::new(), &due_now());
     let line = format!("# accept:hostname\n{due} (echo ran; exit 3) | tee log\n");
@@ -177,7 +177,7 @@ fn released_hosts_ignore_a_lines_age_and_run_what_import_writes() {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_repeat_it() {
     let (store, due) = (&Store::new(), &due_now());
     let released = |command| {
@@ -206,7 +206,7 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn the_overlapping_runs_of_both_releases_count_as_succeeded() {
     let store = &Store::new();
     write(store, &job("a --allow-overlap", "@yearly", "true"));

@@ -72,7 +72,7 @@ fn a_late_call_that_waits_gives_up_and_reports_when_the_record_is_gone() {
 }
 
 #[test]
-#[ignore = "deep: waits for a deadline"]
+#[ignore = "slow"]
 fn after_a_restart_each_host_reports_a_lost_occurrence_but_none_that_was_run_or_skipped() {
     let server = &RedisServer::start();
     let store = &Store::at(&server.url());
@@ -114,7 +114,7 @@ fn after_a_restart_each_host_reports_a_lost_occurrence_but_none_that_was_run_or_
 }
 
 #[test]
-#[ignore = "deep: takes two minutes"]
+#[ignore = "slow"]
 fn without_a_restart_a_lost_occurrence_is_reported_once() {
     let server = &RedisServer::start();
     let store = &Store::at(&server.url());

@@ -295,7 +295,7 @@ fn a_line_gets_the_ttl_that_its_schedule_and_its_partners_allow() {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     a_lines_ttl_is_never_below_the_stores_default: jobs => |kind| least_ttl(&Store::on(kind));
 }
 
@@ -319,7 +319,7 @@ fn least_ttl(store: &Store) {
 }
 
 #[test]
-#[ignore = "deep: takes five minutes"]
+#[ignore = "slow"]
 fn a_daily_job_survives_the_outage_that_check_prints_at_the_worst_moment() {
     let server = RedisServer::start();
     let store = &Store::at(&server.url());

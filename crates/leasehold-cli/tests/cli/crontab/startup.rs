@@ -66,7 +66,7 @@ fn a_probe_that_hangs_delays_neither_a_call_nor_the_stop() {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     the_probe_accepts_a_new_store: jobs => |kind| probe(&Store::on(kind));
     short: file;
 }

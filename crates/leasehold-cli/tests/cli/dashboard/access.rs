@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn an_address_with_the_secret_in_it_opens_a_working_page() {
     let store = &Store::new();
     acquire(store, "j");
@@ -35,7 +35,7 @@ fn an_address_with_the_secret_in_it_opens_a_working_page() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn more_tabs_than_a_browser_has_connections_all_work() {
     let store = &Store::new();
     acquire(store, "j");
@@ -59,7 +59,7 @@ fn more_tabs_than_a_browser_has_connections_all_work() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_changed_secret_asks_for_a_new_login() {
     let store = &Store::new();
     acquire(store, "j");
@@ -86,7 +86,7 @@ fn a_changed_secret_asks_for_a_new_login() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_dialog_says_plainly_what_is_wrong_with_a_secret() {
     let store = &Store::new();
     acquire(store, "j");

@@ -38,7 +38,7 @@ fn assert_focus_in_view(browser: &mut Browser, text: &str) {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_focus_stays_clear_of_the_header_and_of_a_phones_panel() {
     let store = &Store::new();
     for index in 10..50 {
@@ -57,7 +57,7 @@ fn the_focus_stays_clear_of_the_header_and_of_a_phones_panel() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_focus_moves_on_when_its_button_disappears() {
     let store = &Store::new();
     for index in 10..22 {
@@ -86,7 +86,7 @@ fn the_focus_moves_on_when_its_button_disappears() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn long_names_of_jobs_are_shown_whole() {
     let store = &Store::new();
     for city in ["berlin", "munich"] {
@@ -105,7 +105,7 @@ fn long_names_of_jobs_are_shown_whole() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_phone_shows_a_locks_age_and_has_targets_for_a_finger() {
     let store = &Store::new();
     run_job(store, "job", "job");
@@ -131,7 +131,7 @@ fn a_phone_shows_a_locks_age_and_has_targets_for_a_finger() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_filter_ignores_padding_encoding_and_accents_and_finds_a_jobs_label() {
     let store = &Store::new();
     for name in ["caf\u{e9}", "the\u{301}", "other"] {
@@ -159,7 +159,7 @@ fn the_filter_ignores_padding_encoding_and_accents_and_finds_a_jobs_label() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_paused_job_without_a_record_opens_and_shows_its_pause() {
     let store = &Store::new();
     let file = store.path().join("app.cron");
@@ -205,7 +205,7 @@ const FAINT_TEXTS: &str = "['light', 'dark'].flatMap(scheme => {
 }).join()";
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn stale_data_stays_readable() {
     let mut server = RedisServer::start();
     let store = &Store::at(&server.url());
@@ -224,7 +224,7 @@ fn stale_data_stays_readable() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn an_open_job_and_the_focus_stay_in_view_when_the_order_changes() {
     let store = &Store::new();
     let run = |index: u8, command: &str| {
@@ -255,7 +255,7 @@ fn an_open_job_and_the_focus_stay_in_view_when_the_order_changes() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn escape_brings_the_focus_into_view_on_the_row_that_was_open() {
     let store = &Store::new();
     for index in 10..22 {
@@ -277,7 +277,7 @@ fn escape_brings_the_focus_into_view_on_the_row_that_was_open() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_reload_keeps_the_filter_the_order_and_the_open_lock() {
     let store = &Store::new();
     for (name, ttl) in [("a&b #1", "2h"), ("a&b #2", "1h"), ("other", "1h")] {

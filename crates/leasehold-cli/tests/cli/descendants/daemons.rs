@@ -54,7 +54,7 @@ fn terminating_a_command_ends_its_work_in_another_session_but_no_earlier_daemon(
 }
 
 #[test]
-#[ignore = "deep: needs root, and su takes seconds to exit"]
+#[ignore = "needs root"]
 fn terminating_a_command_ends_its_work_under_su_and_runuser() {
     // Other users are asked for a password.
     require_root();

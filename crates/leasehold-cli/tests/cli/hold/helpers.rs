@@ -132,19 +132,19 @@ fn never_overlaps(language: &str, kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "deep: it needs Go, and waits for leases to end"]
+    #[ignore = "needs Go"]
     the_go_helper_never_overlaps_with_its_successor: any => |kind| never_overlaps("go", kind);
 }
 
 #[test]
-#[ignore = "deep: it needs Ruby and PHP, and waits for leases to end"]
+#[ignore = "needs Ruby and PHP"]
 fn the_scripting_helpers_never_overlap_with_their_successors() {
     never_overlaps("ruby", Kind::Redis);
     never_overlaps("php", Kind::Redis);
 }
 
 #[test]
-#[ignore = "deep: it needs Go, Ruby and PHP"]
+#[ignore = "needs Go, Ruby and PHP"]
 fn only_work_that_has_seen_stop_fails_and_is_retried() {
     let job = "job --once-per 1w --retry-failed --max-hold 200ms";
     for language in LANGUAGES {
@@ -167,7 +167,7 @@ fn only_work_that_has_seen_stop_fails_and_is_retried() {
 }
 
 #[test]
-#[ignore = "deep: it needs Go, Ruby and PHP"]
+#[ignore = "needs Go, Ruby and PHP"]
 fn a_helper_s_error_has_the_message_of_hold() {
     let down = format!("job -n --url redis://{}", servers::refusing_address());
     for language in LANGUAGES {
@@ -182,7 +182,7 @@ fn a_helper_s_error_has_the_message_of_hold() {
 }
 
 #[test]
-#[ignore = "deep: it needs Ruby and PHP"]
+#[ignore = "needs Ruby and PHP"]
 fn a_nested_call_fails_and_a_forked_child_keeps_its_parent_s_lock() {
     const RUBY: &str = r#"require_relative "leasehold"
 $stdout.sync = true
@@ -224,7 +224,7 @@ try { with_lock(['a', '--max-hold', '100ms'], function ($token, $stop) {
 }
 
 #[test]
-#[ignore = "deep: it needs Ruby and PHP"]
+#[ignore = "needs Ruby and PHP"]
 fn an_exception_ends_the_wait_and_a_missing_cli_is_an_error() {
     const RUBY: &str = r#"require_relative "leasehold"
 waiter = Thread.new { Leasehold.with_lock("job") {} rescue puts $!.message }
@@ -254,7 +254,7 @@ try { Leasehold\with_lock(['job'], fn () => 0); } catch (Leasehold\LockException
 }
 
 #[test]
-#[ignore = "deep: it needs Go, Ruby and PHP"]
+#[ignore = "needs Go, Ruby and PHP"]
 fn the_manual_s_programs_run() {
     for language in LANGUAGES {
         let program = Program::new(language, sample(language));

@@ -58,7 +58,7 @@ fn assert_queries(series: &Value, queries: &Value) {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn the_rules_tell_a_hung_job_a_lost_record_and_an_outage_apart() {
     let (up, zero, hour, gone) = ("1+0x10", "0+0x10", "3600+0x10", "3600 stale");
     for (values, expected) in [
@@ -92,7 +92,7 @@ fn the_rules_tell_a_hung_job_a_lost_record_and_an_outage_apart() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn each_dead_serve_has_one_alert_until_it_is_back_or_no_longer_a_target() {
     // The values of `up` and of `leasehold_store_answers`, one for each minute.
     let healthy = ("1x2000", "1x2000");
@@ -128,7 +128,7 @@ fn each_dead_serve_has_one_alert_until_it_is_back_or_no_longer_a_target() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn a_long_run_of_a_paused_job_is_not_hung() {
     for (paused, expected) in [(0, &["JobHung"][..]), (1, &[])] {
         let metrics = format!(
@@ -142,7 +142,7 @@ fn a_long_run_of_a_paused_job_is_not_hung() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn an_unconfirmed_job_is_not_reported_as_overdue() {
     for (unconfirmed, expected) in [(0, "JobOverdue"), (1, "JobUnconfirmed")] {
         let metrics = format!(
@@ -155,7 +155,7 @@ fn an_unconfirmed_job_is_not_reported_as_overdue() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
     let store = Store::new();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -189,7 +189,7 @@ fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn a_failed_poll_resolves_no_alert() {
     let series = [
         ("store_answers", "1+0x8 0 0"),
@@ -210,7 +210,7 @@ fn a_failed_poll_resolves_no_alert() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn records_that_serve_may_not_read_raise_an_alert() {
     let server = RedisServer::start();
     super::start(&Store::at(&server.url()), "", "false").end();
@@ -223,7 +223,7 @@ fn records_that_serve_may_not_read_raise_an_alert() {
 }
 
 #[test]
-#[ignore = "deep: needs promtool"]
+#[ignore = "needs promtool"]
 fn a_record_that_was_deleted_on_purpose_is_not_missing() {
     let store = &Store::new();
     for name in ["retired", "other"] {

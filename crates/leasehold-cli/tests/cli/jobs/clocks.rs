@@ -155,7 +155,7 @@ fn a_silent_holder_is_no_run(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs faketime, and waits for holds to end"]
+    #[ignore = "needs faketime"]
     verdicts: jobs => |kind| {
         let readers: &[i64] = match kind {
             // etcd has no clock of its own to compare a fast one with.
@@ -172,7 +172,7 @@ on_deployments! {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_run_that_is_killed_between_the_writes_of_its_start_has_crashed_on_postgres() {
     let (server, runtime) = (
         PostgresServer::start(),
@@ -202,7 +202,7 @@ fn a_run_that_is_killed_between_the_writes_of_its_start_has_crashed_on_postgres(
 }
 
 #[test]
-#[ignore = "deep: needs faketime"]
+#[ignore = "needs faketime"]
 fn a_lease_pauses_a_job_and_a_long_minimum_hold_is_ended_with_a_warning() {
     let store = &Store::new();
     let job = Minutely::new(store);
@@ -229,7 +229,7 @@ fn a_lease_pauses_a_job_and_a_long_minimum_hold_is_ended_with_a_warning() {
 
 #[cfg(feature = "serve")]
 #[test]
-#[ignore = "deep: needs faketime, promtool and a browser"]
+#[ignore = "needs faketime, promtool and a browser"]
 fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
     let store = &Store::new();
     let job = Minutely::new(store);
@@ -263,7 +263,7 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs faketime, and the previous release"]
+    #[ignore = "release"]
     released_and_new_clis_share_a_job_in_both_orders: jobs => |kind| {
         share_a_job(&Store::on(kind));
     };
@@ -307,7 +307,7 @@ fn share_a_job(new: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs faketime, and the previous release"]
+    #[ignore = "release"]
     released_and_new_hosts_share_a_pause_and_its_end: jobs => |kind| {
         share_a_pause(&Store::on(kind));
     };

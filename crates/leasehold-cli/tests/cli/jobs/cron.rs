@@ -99,14 +99,14 @@ fn each_occurrence_runs_once(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     each_occurrence_runs_once: jobs => |kind| each_occurrence_runs_once(&Store::on(kind));
     short: file redis;
 }
 
 /// A restart gives every lease its full length again, as an election does.
 #[test]
-#[ignore = "deep: restarts a server"]
+#[ignore = "slow"]
 fn an_etcd_restart_neither_repeats_an_occurrence_nor_blocks_the_next() {
     let mut cluster = EtcdCluster::start(1);
     let store = &Store::at(&cluster.url());

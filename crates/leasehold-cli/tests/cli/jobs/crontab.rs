@@ -11,7 +11,7 @@ use super::ask;
 use crate::kit::{Running, Store, wait_until};
 
 on_deployments! {
-    #[ignore = "deep: takes two minutes"]
+    #[ignore = "slow"]
     three_runners_start_each_occurrence_once: jobs => three_runners;
 }
 

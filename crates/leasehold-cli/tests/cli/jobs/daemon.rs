@@ -29,7 +29,7 @@ fn start_daemon(store: &Store, host: &str) -> Running {
 }
 
 #[test]
-#[ignore = "deep: takes four minutes, and needs root"]
+#[ignore = "needs root"]
 fn three_cron_daemons_run_each_minute_once_on_every_store() {
     platform::require_root();
     // The file store serves one machine.
@@ -118,7 +118,7 @@ fn systemds(calendar: &str, zone: &str, count: usize) -> BTreeSet<String> {
 
 /// Cron runs a fixed time that the clock skips, and repeats a wildcard's hour. Systemd does neither.
 #[test]
-#[ignore = "deep: needs systemd-analyze"]
+#[ignore = "needs systemd-analyze"]
 fn a_year_of_occurrences_agrees_with_systemd_except_when_the_clocks_change() {
     let mut differences = Vec::new();
     for zone in ["Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"] {

@@ -8,7 +8,7 @@ use super::ask;
 use crate::{browser::Browser, kit::Store, pictures::pictures, serve::Page};
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_jobs_panel_shows_its_last_failure_after_a_recovery() {
     let store = &Store::new();
     let run = |status: u8| super::start(store, "--now", &format!("exit {status}")).end();
@@ -27,7 +27,7 @@ fn a_jobs_panel_shows_its_last_failure_after_a_recovery() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_jobs_panel_describes_its_last_failure_as_status_does() {
     let store = &Store::new();
     let page = Page::start(store, &[]);
@@ -52,7 +52,7 @@ fn a_jobs_panel_describes_its_last_failure_as_status_does() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_jobs_panel_lists_its_runs_and_misses_also_on_a_phone() {
     let store = &Store::new();
     super::history::miss_and_fail(store);
@@ -78,7 +78,7 @@ fn a_jobs_panel_lists_its_runs_and_misses_also_on_a_phone() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser, and runs a thousand jobs"]
+#[ignore = "needs a browser"]
 fn a_thousand_jobs_are_folded_and_the_failed_ones_stay_red() {
     let store = &Store::new();
     let client = Client::connect(&store.url()).unwrap();

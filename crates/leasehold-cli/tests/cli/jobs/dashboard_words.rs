@@ -80,7 +80,7 @@ fn assert_same_words(store: &Store, page: &Page, name: &str, state: &str) {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn every_cell_about_a_job_has_the_words_of_the_cli() {
     let store = &Store::new();
     miss_and_fail(store);
@@ -107,7 +107,7 @@ fn every_cell_about_a_job_has_the_words_of_the_cli() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn times_are_in_the_readers_zone_and_an_old_one_has_its_year() {
     let store = &Store::new();
     // 2020-09-13T12:26:40Z
@@ -126,7 +126,7 @@ fn times_are_in_the_readers_zone_and_an_old_one_has_its_year() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn records_that_the_store_has_lost_are_shown_until_they_return_or_are_dismissed() {
     let mut server = RedisServer::start();
     let store = &Store::at(&server.url());
@@ -157,7 +157,7 @@ fn records_that_the_store_has_lost_are_shown_until_they_return_or_are_dismissed(
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn a_damaged_record_counts_as_unhealthy_and_says_how_to_repair_it() {
     let store = &Store::new();
     for name in ["job", "other"] {
@@ -181,7 +181,7 @@ fn a_damaged_record_counts_as_unhealthy_and_says_how_to_repair_it() {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn records_that_the_store_denies_are_neither_healthy_nor_gone() {
     let server = RedisServer::start();
     let store = &Store::at(&server.url());

@@ -93,14 +93,14 @@ fn fail_crash_and_recover(store: &Store, other: Option<&Path>) {
 }
 
 on_deployments! {
-    #[ignore = "deep: waits for a lease to expire"]
+    #[ignore = "slow"]
     status_names_the_crash_after_the_job_has_recovered: jobs =>
         |kind| fail_crash_and_recover(&Store::on(kind), None);
     short: file;
 }
 
 on_deployments! {
-    #[ignore = "deep: needs the previous release"]
+    #[ignore = "release"]
     released_and_new_clis_give_the_same_verdicts_beside_a_kept_failure: jobs => |kind| {
         fail_crash_and_recover(&Store::on(kind), Some(&previous_cli()));
     };

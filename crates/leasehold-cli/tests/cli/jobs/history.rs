@@ -95,7 +95,7 @@ fn a_job_with_a_period_has_no_due_times() {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs namespaces, and starts a server"]
+    #[ignore = "needs namespaces"]
     twenty_runs_of_a_long_schedule_and_host_name: jobs => |kind| fill(&Store::on(kind));
 }
 

@@ -200,7 +200,7 @@ fn run_on(store: &Store, host: &str, line: &str, script: &str) -> Running {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes four periods, and needs a browser and promtool"]
+    #[ignore = "needs a browser and promtool"]
     three_hosts_share_a_crontab: jobs => |kind: Kind| {
         // A bucket is polled only every ten seconds.
         let period = Duration::from_secs(if kind == Kind::Bucket { 44 } else { 32 });
@@ -211,7 +211,7 @@ on_deployments! {
 }
 
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_page_fits_a_phone_and_shows_a_force_release() {
     let server = RedisServer::start();
     let Scenario {

@@ -40,7 +40,7 @@ fn pause_and_resume(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     a_pause_outlasts_a_manual_run_and_the_record: jobs => |kind| pause_and_resume(&Store::on(kind));
     short: file redis;
 }
@@ -72,7 +72,7 @@ fn pause_for_weeks(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: starts a server"]
+    #[ignore = "slow"]
     a_pause_of_weeks_keeps_the_host_process_and_times_of_the_last_runs: jobs =>
         |kind| pause_for_weeks(&Store::on(kind));
     short: file redis;
@@ -294,7 +294,7 @@ fn the_restore_runbook_repeats_no_finished_run() {
 
 #[cfg(feature = "serve")]
 #[test]
-#[ignore = "deep: needs a browser"]
+#[ignore = "needs a browser"]
 fn the_dashboard_and_the_metrics_show_a_pause_and_a_failed_run() {
     let store = &Store::new();
     let [first, second] = [30, 20].map(Daily::minutes_ago);

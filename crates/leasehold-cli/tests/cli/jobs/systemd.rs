@@ -42,7 +42,7 @@ fn a_second_start_of_the_hourly_unit_is_skipped_and_the_documented_command_runs_
 }
 
 #[test]
-#[ignore = "deep: needs systemd-analyze"]
+#[ignore = "needs systemd-analyze"]
 fn the_units_are_valid_and_leave_signalling_the_command_to_leasehold() {
     let documented = PAGE.split("```").find_map(|it| it.strip_prefix("ini\n"));
     let folder = TempDir::new().unwrap();

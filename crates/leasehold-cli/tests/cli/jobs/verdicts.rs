@@ -97,7 +97,7 @@ fn a_damaged_record_in_a_file_hides_no_other() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_damaged_record_in_postgres_hides_no_other() {
     let server = PostgresServer::start();
     a_damaged_record_hides_no_other(&Store::at(&server.url()), || {

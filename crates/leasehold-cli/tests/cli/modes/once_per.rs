@@ -239,7 +239,7 @@ fn the_options_of_run_apply_to_a_periodic_job() {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes three periods"]
+    #[ignore = "slow"]
     periodic_jobs: jobs => all_scenarios;
     except: file => "it frees a crashed holder at once; see `periodic_jobs_in_a_file`";
 }

@@ -43,7 +43,7 @@ fn switch(store: &Store, first: u64) {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes five minutes, and needs the previous release"]
+    #[ignore = "release"]
     hosts_switch_between_a_released_period_and_a_cron_schedule_in_both_orders: jobs => |kind| {
         let store = &Store::on(kind);
         switch(store, minute() + 1);
@@ -51,7 +51,7 @@ on_deployments! {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes half a minute, and needs the previous release"]
+    #[ignore = "release"]
     released_and_new_hosts_run_each_period_once_in_both_orders: jobs => |kind| share(&Store::on(kind));
 }
 
@@ -78,7 +78,7 @@ fn share(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs the previous release"]
+    #[ignore = "release"]
     released_and_new_versions_share_a_record_with_an_acknowledgement: jobs => |kind| {
         acknowledge(&Store::on(kind));
     };

@@ -125,7 +125,7 @@ fn a_malformed_google_key_file_is_refused_without_its_content() {
 }
 
 #[test]
-#[ignore = "deep: it generates an RSA key"]
+#[ignore = "slow"]
 fn a_google_key_file_is_read_again() {
     let (service, home) = (Service::start(), Authority::new());
     home.openssl("genpkey -algorithm RSA -out rsa.key");

@@ -113,7 +113,7 @@ fn leasehold(arguments: &[&str]) -> Command {
 }
 
 #[test]
-#[ignore = "deep: it starts an API server and kubectl"]
+#[ignore = "slow"]
 fn kubeconfigs_and_proxy_variables_are_read_as_by_kubectl() {
     let server = KubernetesServer::start();
     let file = tempfile::NamedTempFile::new().unwrap();

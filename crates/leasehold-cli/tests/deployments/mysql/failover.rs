@@ -14,7 +14,7 @@ fn endpoint(server: &MariadbServer) -> (Proxy, String) {
 
 /// The user may write on a read-only server, and its connections there stay open.
 #[test]
-#[ignore = "deep: waits for a long TTL"]
+#[ignore = "slow"]
 fn a_switchover_leaves_no_holder_on_the_old_primary() {
     let old = primary(&["--binlog-format=STATEMENT"]);
     let new = replica(&old, &[]);
@@ -39,7 +39,7 @@ fn a_switchover_leaves_no_holder_on_the_old_primary() {
 }
 
 #[test]
-#[ignore = "deep: waits for a long TTL"]
+#[ignore = "slow"]
 fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
     let old = lossless_primary();
     let new = replica(&old, &["--rpl-semi-sync-slave-enabled"]);
@@ -56,7 +56,7 @@ fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
     let primary = primary(&[]);
     let replica = replica(&primary, &[]);
@@ -97,7 +97,7 @@ fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
 }
 
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn tokens_rise_through_a_failover_to_a_lagging_replica() {
     fail_over_with_skew(-3600);
     fail_over_with_skew(3600);
@@ -143,20 +143,20 @@ fn restore_twice(server: &MariadbServer) {
 }
 
 #[test]
-#[ignore = "deep: the stores' tests restore a dump too"]
+#[ignore = "slow"]
 fn tokens_rise_through_restores_of_a_shared_lock() {
     restore_twice(&MariadbServer::start_with(&[]));
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_tokens_rise_through_restores_of_a_shared_lock() {
     restore_twice(&MariadbServer::mysql(&[]));
 }
 
 /// First the former primary has kept running, and then it starts from a cold copy.
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn tokens_rise_when_a_mysql_failover_is_undone() {
     let mut primary = primary(&[]);
     let replica = replica(&primary, &[]);
@@ -179,7 +179,7 @@ fn tokens_rise_when_a_mysql_failover_is_undone() {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_and_new_clients_exclude_each_other_when_a_mysql_failover_is_undone() {
     let primary = primary(&[]);
     let replica = replica(&primary, &[]);

@@ -51,7 +51,7 @@ fn mariadb_logins_and_logouts() {
 }
 
 #[test]
-#[ignore = "deep: a server with accounts"]
+#[ignore = "slow"]
 fn client_defaults_are_never_applied() {
     const NOT_APPLIED: &str = "like other drivers, Leasehold applies no client defaults";
     let (server, folder) = (MariadbServer::start_with(&[]), tempfile::tempdir().unwrap());
@@ -97,7 +97,7 @@ fn new_account(server: &MariadbServer, plugin: &str, password: &str) -> String {
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_logs_in_with_each_plugin() {
     let server = MariadbServer::mysql(&["--loose-mysql-native-password=ON"]);
     let socket = format!("DISABLED&socket={}", server.socket().display());
@@ -122,7 +122,7 @@ fn mysql_logs_in_with_each_plugin() {
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_with_a_cold_password_cache_and_no_tls() {
     let (mut server, other) = (MariadbServer::mysql(&[]), Authority::new());
     let url = user(&server) + "?ssl-mode=DISABLED";

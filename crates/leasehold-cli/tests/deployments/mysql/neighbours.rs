@@ -28,19 +28,19 @@ fn a_dump_is_named(server: &MariadbServer) {
 }
 
 #[test]
-#[ignore = "deep: waits for timeouts"]
+#[ignore = "slow"]
 fn a_table_lock_is_named_with_its_remedy() {
     a_dump_is_named(&MariadbServer::start_with(&[]));
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_a_table_lock_is_named_with_its_remedy() {
     a_dump_is_named(&MariadbServer::mysql(&[]));
 }
 
 #[test]
-#[ignore = "deep: a server with accounts"]
+#[ignore = "slow"]
 fn a_second_user_is_told_the_statements_that_admit_it() {
     let server = MariadbServer::start_with(&[]);
     cycle(&user(&server), "x");

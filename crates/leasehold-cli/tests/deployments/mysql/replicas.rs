@@ -34,7 +34,7 @@ fn without_its_replica(server: MariadbServer, role: &str) -> (MariadbServer, Str
 }
 
 #[test]
-#[ignore = "deep: waits for several timeouts"]
+#[ignore = "slow"]
 fn an_absent_replica_does_not_use_up_connections() {
     let (server, url) = without_its_replica(primary(&[]), "master");
     let mut waiter = Run::start(&url, "x --wait=30s");
@@ -70,14 +70,14 @@ fn cancel_the_wait(server: &MariadbServer, url: &str, role: &str) {
 }
 
 #[test]
-#[ignore = "deep: waits for timeouts"]
+#[ignore = "slow"]
 fn a_cancelled_wait_for_the_replica_is_no_grant() {
     let (server, url) = without_its_replica(primary(&[]), "master");
     cancel_the_wait(&server, &url, "master");
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_a_cancelled_wait_for_the_replica_is_no_grant() {
     let server = MariadbServer::mysql(&["--plugin-load-add=semisync_source.so"]);
     let (server, url) = without_its_replica(server, "source");
@@ -85,7 +85,7 @@ fn mysql_a_cancelled_wait_for_the_replica_is_no_grant() {
 }
 
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn a_fallback_to_asynchronous_replication_is_reported_or_refused() {
     let server = lossless_primary();
     let url = user(&server);
@@ -103,7 +103,7 @@ fn a_fallback_to_asynchronous_replication_is_reported_or_refused() {
 }
 
 #[test]
-#[ignore = "deep: three servers"]
+#[ignore = "slow"]
 fn doctor_reports_each_replica_that_a_commit_does_not_wait_for() {
     let server = primary(&[]);
     let url = user(&server);

@@ -31,7 +31,7 @@ fn a_binary_log_with_autocommit_off() {
 }
 
 #[test]
-#[ignore = "deep: waits for a long TTL"]
+#[ignore = "slow"]
 fn a_crash_loses_no_lock() {
     let options = ["--log-bin", "--sync-binlog=1", "--binlog-format=STATEMENT"];
     let mut server = MariadbServer::start_with(&options);
@@ -42,7 +42,7 @@ fn a_crash_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: waits for idle timeouts"]
+#[ignore = "slow"]
 fn idle_timeouts_fail_no_call() {
     let server = MariadbServer::start_with(&["--wait-timeout=1"]);
     Deployment::at(user(&server)).run(|workload| workload.idle_for(IDLE));
@@ -50,7 +50,7 @@ fn idle_timeouts_fail_no_call() {
 
 /// Truncating a held lock's row would force-release it, so under load only the other rows go.
 #[test]
-#[ignore = "deep: the stores' tests truncate tables too"]
+#[ignore = "slow"]
 fn truncated_tables() {
     let server = MariadbServer::start_with(&[]);
     let url = user(&server);
@@ -62,7 +62,7 @@ fn truncated_tables() {
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_with_autocommit_off_safe_updates_and_idle_timeouts() {
     let server = MariadbServer::mysql(&["--autocommit=0", "--wait-timeout=2"]);
     server.sql("SET GLOBAL sql_safe_updates = 1");
@@ -76,7 +76,7 @@ fn mysql_with_autocommit_off_safe_updates_and_idle_timeouts() {
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 fn mysql_in_offline_mode_is_a_transient_outage() {
     let server = MariadbServer::mysql(&[]);
     Deployment::at(user(&server))
@@ -91,7 +91,7 @@ fn mysql_in_offline_mode_is_a_transient_outage() {
 
 /// An Aurora reader sets only this variable.
 #[test]
-#[ignore = "deep: a server of its own"]
+#[ignore = "slow"]
 fn a_server_with_innodb_read_only_is_no_primary() {
     let server = MariadbServer::start_with(&["--innodb-read-only"]);
     let logged = refusal(&user(&server));

@@ -28,7 +28,7 @@ async fn from_another_host(server: SocketAddr) -> SocketAddr {
 }
 
 #[test]
-#[ignore = "deep: the stall outlasts the connect timeout"]
+#[ignore = "slow"]
 fn jobs_that_wait_out_a_stall_do_not_get_their_host_blocked() {
     let hosts = "127.0.0.1 localhost\n127.0.0.2 apphost\n";
     let server = MariadbServer::with_hosts(hosts, &["--max-connect-errors=3"]);

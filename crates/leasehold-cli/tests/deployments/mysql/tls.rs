@@ -154,7 +154,7 @@ fn client_certificates(server: &MariadbServer, trusted: &Authority, other: &Auth
 }
 
 #[test]
-#[ignore = "deep: a server for each certificate"]
+#[ignore = "slow"]
 fn unusual_server_certificates() {
     let authority = Authority::new();
     let ca = format!("ssl-ca={}", authority.ca().display());
@@ -226,7 +226,7 @@ fn unusual_server_certificates() {
 }
 
 #[test]
-#[ignore = "deep: a server for each certificate"]
+#[ignore = "slow"]
 fn a_host_name_only_in_the_common_name() {
     let authority = Authority::new();
     let identity = authority.issue("127.0.0.1", "", 2);
@@ -250,7 +250,7 @@ fn a_host_name_only_in_the_common_name() {
 
 /// The password, the CA and both certificates change, and all connections are dropped.
 #[test]
-#[ignore = "deep: waits for renewals"]
+#[ignore = "slow"]
 fn a_holder_and_a_waiter_survive_a_rotation() {
     let (old, new) = (Authority::new(), Authority::new());
     let (identity, client, password) = (old.server(), old.client("x"), old.dir().join("password"));

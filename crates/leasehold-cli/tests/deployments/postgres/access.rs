@@ -16,7 +16,7 @@ use super::{
 use crate::harness::{cli, doctor, program};
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_second_lock_table_is_reported() {
     let server = server(&[]);
     server.sql("GRANT CREATE ON SCHEMA public TO app");
@@ -33,7 +33,7 @@ fn a_second_lock_table_is_reported() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_url_that_prisma_shares_can_keep_locks_out_of_its_schema() {
     let server = server(&[]);
     server.sql("GRANT CREATE ON SCHEMA public TO app");
@@ -63,7 +63,7 @@ fn a_url_that_prisma_shares_can_keep_locks_out_of_its_schema() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn projects_with_their_own_roles_and_schemas_get_no_warning() {
     let server = server(&[]);
     let default = url(&[server.address()]);
@@ -85,7 +85,7 @@ fn projects_with_their_own_roles_and_schemas_get_no_warning() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_second_role_is_told_the_statements_that_let_it_in() {
     let server = server(&[]);
     server.sql("CREATE ROLE green LOGIN");
@@ -99,7 +99,7 @@ fn a_second_role_is_told_the_statements_that_let_it_in() {
 }
 
 #[test]
-#[ignore = "deep: waits for a lock timeout"]
+#[ignore = "slow"]
 fn a_table_lock_is_named() {
     let server = server(&[]);
     let url = url(&[server.address()]);
@@ -117,7 +117,7 @@ fn a_table_lock_is_named() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_holder_and_a_waiter_survive_a_rotation_of_the_pgpass_file() {
     let server = server(&[]);
     server.set_access("host all app all scram-sha-256");

@@ -8,7 +8,7 @@ use super::{
 /// The call gives up by itself. If a wait ended first, the verdict would depend on how recently the
 /// server had answered, and so on the machine's load.
 #[test]
-#[ignore = "deep: the call retries for 20 s"]
+#[ignore = "slow"]
 fn a_contended_lock_has_the_status_of_a_busy_one() {
     let server = server(&[]);
     let url = url(&[server.address()]);

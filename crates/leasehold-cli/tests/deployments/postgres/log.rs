@@ -8,7 +8,7 @@ use super::{
 };
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn ordinary_commands_leave_no_error_and_no_abandoned_session() {
     let server = server(&["logging_collector=on", "log_line_prefix=<%u>"]);
     let issuer = Authority::new();

@@ -82,7 +82,7 @@ fn serializable_behind_pgbouncer() {
 }
 
 #[test]
-#[ignore = "deep: waits for a long TTL"]
+#[ignore = "slow"]
 fn a_crash_with_synchronous_commit_off_loses_no_lock() {
     let mut server = server(&["synchronous_commit=off", "wal_writer_delay=10s"]);
     deployment(&[server.address()])
@@ -95,7 +95,7 @@ fn a_crash_with_synchronous_commit_off_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: waits for idle timeouts"]
+#[ignore = "slow"]
 fn idle_session_timeouts_lose_no_lock() {
     let server = server(&["idle_session_timeout=1s"]);
     // The timeout can strike while a request is on its way.

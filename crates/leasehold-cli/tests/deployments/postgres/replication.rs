@@ -21,7 +21,7 @@ fn lose_standby(server: &PostgresServer) {
 }
 
 #[test]
-#[ignore = "deep: waits for a long TTL"]
+#[ignore = "slow"]
 fn a_failover_to_a_synchronous_standby_loses_no_lock() {
     let (mut primary, standby) = with_standby(&["synchronous_commit=local"]);
     reconfigure(&primary, "synchronous_standby_names = '*'");
@@ -35,7 +35,7 @@ fn a_failover_to_a_synchronous_standby_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_commit_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
     let server = server(&["client_min_messages=error"]);
     let url = url(&[server.address()]);
@@ -55,7 +55,7 @@ fn a_commit_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
 }
 
 #[test]
-#[ignore = "deep: waits for a poll"]
+#[ignore = "slow"]
 fn a_hand_off_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
     let server = server(&[]);
     let url = url(&[server.address()]);
@@ -79,7 +79,7 @@ fn a_hand_off_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
 }
 
 #[test]
-#[ignore = "deep: waits for a timeout"]
+#[ignore = "slow"]
 fn an_absent_synchronous_standby_costs_one_backend() {
     let server = server(&[]);
     let url = url(&[server.address()]);
@@ -96,7 +96,7 @@ fn an_absent_synchronous_standby_costs_one_backend() {
 }
 
 #[test]
-#[ignore = "deep: three servers"]
+#[ignore = "slow"]
 fn doctor_reports_an_asynchronous_standby_beside_a_synchronous_one() {
     let (primary, first) = with_standby(&[]);
     let url = url(&[primary.address()]);
@@ -114,7 +114,7 @@ fn doctor_reports_an_asynchronous_standby_beside_a_synchronous_one() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn a_silent_host_costs_no_job() {
     let server = server(&[]);
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -127,7 +127,7 @@ fn a_silent_host_costs_no_job() {
 }
 
 #[test]
-#[ignore = "deep: three servers"]
+#[ignore = "slow"]
 fn hosts_that_are_not_one_store_are_refused() {
     let (primary, standby) = with_standby(&[]);
     let (other, route) = (server(&[]), proxy(primary.address()));

@@ -126,7 +126,7 @@ fn a_named_ca_is_the_only_trust_root() {
 }
 
 #[test]
-#[ignore = "deep: many processes"]
+#[ignore = "slow"]
 fn modes_and_variables_mean_what_they_do_in_libpq() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).unwrap();
@@ -188,7 +188,7 @@ fn modes_and_variables_mean_what_they_do_in_libpq() {
 }
 
 #[test]
-#[ignore = "deep: many processes"]
+#[ignore = "slow"]
 fn client_certificates_and_channel_binding() {
     let (site, stranger) = (Site::start(&[]), Authority::new());
     let (good, bad) = (
@@ -249,7 +249,7 @@ fn client_certificates_and_channel_binding() {
 }
 
 #[test]
-#[ignore = "deep: many processes"]
+#[ignore = "slow"]
 fn certificates_as_the_postgresql_manual_creates_them() {
     let site = Site::start(&[]);
     let new = "-newkey rsa:2048 -nodes -keyout it.key -subj /CN=db.test";

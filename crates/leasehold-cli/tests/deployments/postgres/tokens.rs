@@ -17,7 +17,7 @@ fn put_sequence_ahead(server: &PostgresServer, seconds: u32) -> u64 {
 }
 
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn fencing_tokens_rise_after_a_failover_to_a_lagging_standby() {
     let (mut primary, standby) = with_standby(&[]);
     deployment(&[primary.address(), standby.address()])
@@ -43,7 +43,7 @@ fn shift_clocks(primary: &PostgresServer, [old, new]: [i8; 2]) {
 }
 
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn fencing_tokens_rise_after_a_failover_to_a_clock_that_is_an_hour_behind() {
     for hours in [[0, -1], [1, 0]] {
         let (mut primary, standby) = with_standby(&[]);
@@ -64,7 +64,7 @@ fn fencing_tokens_rise_after_a_failover_to_a_clock_that_is_an_hour_behind() {
 
 /// First the former primary has kept running, and then it starts from a cold copy.
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn fencing_tokens_rise_when_a_failover_is_undone() {
     let (mut primary, standby) = with_standby(&[]);
     let [old, new] = [&primary, &standby].map(|it| url(&[it.address()]));
@@ -83,7 +83,7 @@ fn fencing_tokens_rise_when_a_failover_is_undone() {
 }
 
 #[test]
-#[ignore = "deep: starts a server"]
+#[ignore = "slow"]
 fn new_connections_do_not_push_the_sequence_further_ahead() {
     let server = server(&[]);
     let url = url(&[server.address()]);
@@ -94,7 +94,7 @@ fn new_connections_do_not_push_the_sequence_further_ahead() {
 }
 
 #[test]
-#[ignore = "deep: two servers"]
+#[ignore = "slow"]
 fn a_shared_lock_that_a_failover_restores_does_not_repeat_its_token() {
     let (mut primary, standby) = with_standby(&[]);
     let url = url(&[primary.address(), standby.address()]);
@@ -130,19 +130,19 @@ fn lose_a_grant(fault: impl FnOnce(&PostgresServer, &str)) {
 }
 
 #[test]
-#[ignore = "deep: waits for a poll"]
+#[ignore = "slow"]
 fn fencing_tokens_rise_after_a_restore_under_a_connected_client() {
     lose_a_grant(|server, backup| server.restore(backup));
 }
 
 #[test]
-#[ignore = "deep: waits for a poll"]
+#[ignore = "slow"]
 fn a_connected_client_creates_dropped_tables_again() {
     lose_a_grant(|server, _| drop(server.sql("DROP SCHEMA leasehold CASCADE")));
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_and_new_clients_exclude_each_other_across_a_failover() {
     let (mut primary, standby) = with_standby(&[]);
     reconfigure(&primary, "synchronous_standby_names = '*'");
@@ -173,7 +173,7 @@ fn released_and_new_clients_exclude_each_other_across_a_failover() {
 }
 
 #[test]
-#[ignore = "deep: needs the previous release"]
+#[ignore = "release"]
 fn released_and_new_clients_exclude_each_other_when_a_failover_is_undone() {
     let (primary, standby) = with_standby(&[]);
     let [first, second] = [&primary, &standby].map(|it| url(&[it.address()]));

@@ -65,7 +65,7 @@ fn compare(cases: impl IntoIterator<Item = Case>) {
 }
 
 #[test]
-#[ignore = "deep: many processes"]
+#[ignore = "slow"]
 fn variables_complete_the_url_and_never_override_it() {
     let site = Site::start();
     // The CLI runs as root of its user namespace.
@@ -102,7 +102,7 @@ fn variables_complete_the_url_and_never_override_it() {
 }
 
 #[test]
-#[ignore = "deep: many processes"]
+#[ignore = "slow"]
 fn invalid_and_unsupported_variables_are_refused_by_name() {
     let site = Site::start();
     let refused =
@@ -128,7 +128,7 @@ fn invalid_and_unsupported_variables_are_refused_by_name() {
 }
 
 #[test]
-#[ignore = "deep: waits for a timeout"]
+#[ignore = "slow"]
 fn pgconnect_timeout_replaces_the_default() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut command, _home) = cli(&url(&[silent.local_addr().unwrap()]));

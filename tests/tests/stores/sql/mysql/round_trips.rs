@@ -33,7 +33,7 @@ async fn a_new_name_takes_two_round_trips_also_after_a_pause() {
 }
 
 #[tokio::test]
-#[ignore = "deep: MySQL"]
+#[ignore = "needs MySQL"]
 async fn a_new_name_takes_two_round_trips_on_mysql() {
     count_new_names(&MariadbServer::mysql(&[])).await;
 }
@@ -97,7 +97,7 @@ async fn no_insert_runs_for_a_name_that_has_a_row() {
 }
 
 #[tokio::test]
-#[ignore = "deep: counts polls for seconds"]
+#[ignore = "slow"]
 async fn only_a_waiter_polls_eagerly() {
     let (db, proxy) = proxied(mariadb().0, "polls").await;
     let client = db.client().await;
@@ -108,7 +108,7 @@ async fn only_a_waiter_polls_eagerly() {
 }
 
 #[tokio::test]
-#[ignore = "deep: runs beside polls for seconds"]
+#[ignore = "slow"]
 async fn one_caller_shares_its_connection_with_the_polls() {
     let (mut db, proxy) = proxied(mariadb().0, "sharing").await;
     proxy.delay(Duration::from_millis(20));

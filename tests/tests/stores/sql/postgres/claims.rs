@@ -98,7 +98,7 @@ async fn a_withdrawal_waits_for_a_grant_that_is_being_committed() {
 /// The call timeout leaves time for a swap and a read, but not for the repeat's read between them.
 /// With one thread, the session would always send that before the original can follow up.
 #[tokio::test]
-#[ignore = "deep: waits for slow replies"]
+#[ignore = "slow"]
 async fn a_repeat_on_a_slow_connection_costs_its_original_no_round_trip() {
     let mut db = Database::new("slow_repeat").await;
     let (proxy, url) = proxy(&db).await;

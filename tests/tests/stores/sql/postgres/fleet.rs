@@ -6,7 +6,7 @@ use super::*;
 use crate::common::{cycle, hand_off};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits until a client is idle"]
+#[ignore = "slow"]
 async fn an_idle_client_stops_listening_and_listens_again_within_its_next_transaction() {
     let mut db = Database::new("unlisten").await;
     let (proxy, url) = claims::proxy(&db).await;
@@ -35,7 +35,7 @@ async fn an_idle_client_stops_listening_and_listens_again_within_its_next_transa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits until test notifications are overdue"]
+#[ignore = "slow"]
 async fn a_client_that_starts_behind_a_pooler_occupies_it_briefly() {
     for count in [4, 40] {
         let server = PostgresServer::start_with(&["shared_preload_libraries=pg_stat_statements"]);
@@ -77,7 +77,7 @@ async fn a_client_that_starts_behind_a_pooler_occupies_it_briefly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits until a client is idle"]
+#[ignore = "slow"]
 async fn idle_periods_do_not_spread_a_subscription_over_a_pool() {
     let server = PostgresServer::start();
     let for_sqlx = "ignore_startup_parameters = extra_float_digits";

@@ -281,7 +281,7 @@ async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
 }
 
 #[tokio::test]
-#[ignore = "deep: waits for timeouts"]
+#[ignore = "slow"]
 async fn queries_that_never_end_occupy_two_backends() {
     let mut db = Database::new("stuck").await;
     let store = db.impatient_store(&db.url).await;
@@ -298,7 +298,7 @@ async fn queries_that_never_end_occupy_two_backends() {
 }
 
 #[tokio::test]
-#[ignore = "deep: waits for slow commits"]
+#[ignore = "slow"]
 async fn a_slow_commit_renews_the_lock_and_keeps_its_connection_until_the_timeout() {
     let mut db = Database::new("slow_commit").await;
     let client = crate::common::connect_with_defaults(&db.url).await;

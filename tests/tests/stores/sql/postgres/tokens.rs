@@ -108,7 +108,7 @@ async fn restricted_roles_keep_working_and_leave_the_jump_to_others() {
 
 /// As a restore of only the data does it: the sequence stays above the client's last token.
 #[tokio::test]
-#[ignore = "deep: waits for a heartbeat"]
+#[ignore = "slow"]
 async fn an_idle_client_notices_a_sequence_that_went_back() {
     let db = Database::new("heartbeat").await;
     let idle = db.client().await;
@@ -117,7 +117,7 @@ async fn an_idle_client_notices_a_sequence_that_went_back() {
 }
 
 #[tokio::test]
-#[ignore = "deep: waits for a heartbeat"]
+#[ignore = "slow"]
 async fn a_client_that_only_renews_notices_a_sequence_that_went_back() {
     let db = Database::new("renewing").await;
     let holder = db.client().await;
@@ -127,7 +127,7 @@ async fn a_client_that_only_renews_notices_a_sequence_that_went_back() {
 
 /// The dump has that row too, and would fail on a duplicate key.
 #[tokio::test]
-#[ignore = "deep: waits for a heartbeat"]
+#[ignore = "slow"]
 async fn a_heartbeat_inserts_no_epoch_into_a_table_that_is_being_restored() {
     let mut db = Database::new("truncated").await;
     let lock = db

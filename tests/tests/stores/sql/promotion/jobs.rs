@@ -13,19 +13,19 @@ use super::*;
 use crate::common::{daily, minute};
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn a_client_that_saw_the_failover_keeps_others_from_repeating_an_occurrence() {
     on_each_deployment!(lose_a_run);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys"]
+#[ignore = "slow"]
 fn after_a_failover_that_nobody_saw_a_call_runs_but_a_late_start_does_not() {
     on_each_deployment!(fail_over_unseen);
 }
 
 #[test]
-#[ignore = "deep: it promotes standbys, and waits for a full minute"]
+#[ignore = "slow"]
 fn a_planned_failover_under_load_loses_no_job_that_falls_due_afterwards() {
     on_each_deployment!(switch_over_before_the_job);
 }

@@ -72,7 +72,7 @@ fn start_job(store: &Store, name: &str) -> Running {
 }
 
 #[test]
-#[ignore = "deep: needs jq"]
+#[ignore = "needs jq"]
 fn the_second_of_two_overlapping_deploys_also_runs_with_its_jobs_paused() {
     for kind in [Kind::Redis, Kind::Postgres] {
         let store = &prepare(kind);
@@ -97,7 +97,7 @@ fn the_second_of_two_overlapping_deploys_also_runs_with_its_jobs_paused() {
 }
 
 #[test]
-#[ignore = "deep: needs jq"]
+#[ignore = "needs jq"]
 fn the_documented_deploy_waits_for_running_jobs_but_not_for_ever() {
     for kind in [Kind::Redis, Kind::Postgres] {
         let store = &prepare(kind);
@@ -122,7 +122,7 @@ fn the_documented_deploy_waits_for_running_jobs_but_not_for_ever() {
 }
 
 #[test]
-#[ignore = "deep: needs jq"]
+#[ignore = "needs jq"]
 fn the_documented_deploy_warns_of_a_wrong_store_and_may_replace_the_crontab() {
     let store = &prepare(Kind::File);
     assert_eq!(ask(store, "jobs --resume --crontab").code(), 0);
@@ -146,7 +146,7 @@ fn the_documented_deploy_warns_of_a_wrong_store_and_may_replace_the_crontab() {
 }
 
 #[test]
-#[ignore = "deep: needs jq"]
+#[ignore = "needs jq"]
 fn the_advice_for_a_removed_line_pauses_it_and_shows_its_run() {
     let store = &prepare(Kind::File);
     let run = start_job(store, "daily");

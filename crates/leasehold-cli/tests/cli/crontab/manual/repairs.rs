@@ -26,7 +26,7 @@ fn follow(store: &Store, line: &str) -> Said {
 }
 
 #[test]
-#[ignore = "deep: needs ps"]
+#[ignore = "needs ps"]
 fn the_search_for_a_holders_process_tells_a_live_job_from_a_dead_one() {
     let advice = section(OPERATIONS, "A lock is stuck");
     for kind in [Kind::Redis, Kind::Postgres] {
@@ -197,7 +197,7 @@ fn runs_later(store: &Store, due: &str, seconds: u64) -> bool {
 }
 
 #[test]
-#[ignore = "deep: needs faketime"]
+#[ignore = "needs faketime"]
 fn a_missed_run_is_not_diagnosed_as_a_success_after_the_next_one() {
     require_linux();
     let store = &Store::new();
@@ -210,7 +210,7 @@ fn a_missed_run_is_not_diagnosed_as_a_success_after_the_next_one() {
 }
 
 #[test]
-#[ignore = "deep: needs faketime"]
+#[ignore = "needs faketime"]
 fn the_repair_after_a_fast_clock_lets_the_job_run_again() {
     require_linux();
     let repair = commands(&section(RULES, "Clock skew"), "leasehold release");

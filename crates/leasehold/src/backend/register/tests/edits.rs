@@ -128,7 +128,7 @@ async fn an_overloaded_lock_with_short_waits_keeps_half_of_its_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: many calls"]
+#[ignore = "slow"]
 async fn a_crowd_that_is_shed_does_not_join_all_at_once() {
     for poll in [None, POLLING] {
         let sql = server(poll);
@@ -163,7 +163,7 @@ async fn a_long_holder_of_either_release_keeps_its_lock_behind_short_waits() {
 
 /// The pause for an overdue holder alone leaves too little time on a server that the crowd slows down.
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: many calls"]
+#[ignore = "slow"]
 async fn a_crowd_of_short_waits_leaves_room_for_renewals_and_long_waits() {
     for poll in [None, POLLING] {
         let sql = Sql::new(Profile {
@@ -206,7 +206,7 @@ async fn a_few_workers_that_retry_short_waits_stay_in_the_queue() {
 
 /// Each call is that of a new process, as when a script retries `leasehold run --wait`.
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: many calls"]
+#[ignore = "slow"]
 async fn a_holder_and_a_patient_waiter_outlast_the_short_waits_of_new_processes() {
     for client in [Sql::former_client, Sql::client] {
         let sql = server(None);

@@ -160,7 +160,7 @@ async fn an_overloaded_mutex_keeps_granting() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "deep: many calls"]
+#[ignore = "slow"]
 async fn an_overloaded_mutex_keeps_granting_with_any_number_of_clients() {
     for clients in [4, 16, 64] {
         for load in [2.0, 4.0] {

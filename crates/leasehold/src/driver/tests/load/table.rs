@@ -98,7 +98,7 @@ impl fmt::Display for Row {
 
 /// Prints the rows of `medians.md`. `LEASEHOLD_CASES` selects the cases whose names contain it.
 #[test]
-#[ignore = "deep: runs every load case on 20 seeds"]
+#[ignore = "soak"]
 fn no_case_is_worse_than_its_recorded_medians() {
     let filter = env::var("LEASEHOLD_CASES").unwrap_or_default();
     let (mut worse, mut more_lost) = (Vec::new(), 0.0);
