@@ -9,7 +9,7 @@ use leasehold_testkit::servers::{
     MariadbServer, Port, PostgresServer, RedisCluster, RedisServer, require,
 };
 
-use self::support::{node, python, run};
+use self::support::{node_runner, python, run};
 
 mod support;
 
@@ -46,8 +46,8 @@ fn python_and_node_claim_on_redis() {
     run(python()
         .args(["-m", "unittest", "claims_redis"])
         .envs(urls.clone()));
-    run(node()
-        .args(["--test", "test/applications/fence-redis.test.mjs"])
+    run(node_runner()
+        .arg("test/applications/fence-redis.test.mjs")
         .env("LEASEHOLD_TEST_PYTHON", python().get_program())
         .envs(urls));
 }
@@ -66,8 +66,8 @@ fn python_and_node_migrate_from_a_hand_written_lock() {
     run(python()
         .args(["-m", "unittest", "migrating"])
         .env("LEASEHOLD_TEST_URL", server.url()));
-    run(node()
-        .args(["--test", "test/applications/migrating.test.mjs"])
+    run(node_runner()
+        .arg("test/applications/migrating.test.mjs")
         .env("LEASEHOLD_TEST_URL", server.url())
         .env("LEASEHOLD_TEST_PYTHON", python().get_program()));
 }
@@ -235,8 +235,8 @@ fn unittest(redis: &RedisServer, postgres: &PostgresServer) -> Command {
 }
 
 fn node_test(name: &str, redis: &RedisServer, database: &str) -> Command {
-    let mut command = node();
-    command.args(["--test", &format!("test/applications/{name}.test.mjs")]);
+    let mut command = node_runner();
+    command.arg(format!("test/applications/{name}.test.mjs"));
     command.env("LEASEHOLD_TEST_URL", redis.url());
     command.env("LEASEHOLD_TEST_DATABASE", database);
     command

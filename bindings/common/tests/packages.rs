@@ -20,7 +20,7 @@ use leasehold_testkit::{
 
 use self::{
     java::{java, maven},
-    support::{node, prepared, python, run},
+    support::{node, node_runner, prepared, python, run},
 };
 
 #[path = "support/java.rs"]
@@ -62,15 +62,15 @@ fn node_suite() {
     let names = files.map(|it| it.unwrap().file_name().into_string().unwrap());
     let tests = names.filter(|it| it.ends_with(".test.mjs") && it != "consumers.test.mjs");
     // One file at a time: some tests pause the shared server.
-    let mut node = node();
-    node.args(["--test", "--test-concurrency=1"]);
+    let mut node = node_runner();
+    node.arg("--test-concurrency=1");
     on_redis(node.args(tests.map(|it| format!("test/{it}"))));
 }
 
 #[test]
 #[ignore = "slow"]
 fn node_consumers() {
-    on_redis(node().args(["--test", "test/consumers.test.mjs"]));
+    on_redis(node_runner().arg("test/consumers.test.mjs"));
 }
 
 #[test]
@@ -79,24 +79,25 @@ fn java_suite() {
     on_redis_and_postgres(maven().arg("test"));
 }
 
-fn run_all_java_tests(mysql: &MariadbServer) {
+/// Runs the tests that `java_suite` leaves out, or skips for want of a MySQL server.
+fn run_other_java_tests(mysql: &MariadbServer) {
     let mut maven = maven();
-    maven.args(["test", "-Dleasehold.skip=none"]);
+    maven.args(["test", "-Dleasehold.skip=none", "-Dgroups=deep,mysql"]);
     on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
 }
 
 #[test]
 #[ignore = "slow"]
-fn java_suite_with_its_slow_tests() {
+fn java_suite_of_slow_tests() {
     let _folders = MAVEN_FOLDERS.lock();
-    run_all_java_tests(&MariadbServer::start());
+    run_other_java_tests(&MariadbServer::start());
 }
 
 #[test]
 #[ignore = "soak"]
 fn java_suite_on_other_versions() {
     let _folders = MAVEN_FOLDERS.lock();
-    run_all_java_tests(&MariadbServer::mysql(&[]));
+    run_other_java_tests(&MariadbServer::mysql(&[]));
     let starter = ["--projects=leasehold-spring-boot-starter", "--also-make"];
     // After the others, because it compiles the starter's tests anew.
     let mut maven = maven();
@@ -153,9 +154,10 @@ mod sequences {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     all_languages_share_a_counter: any => |kind: Kind| count(&kind.start().url());
     short: file redis;
+    slow: etcd postgres redlock;
 }
 
 /// Each package, Rust and the CLI append their fencing tokens to a file by read-modify-write.

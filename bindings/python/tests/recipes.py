@@ -270,11 +270,11 @@ class Recipes(Project):
 
     def test_a_download_keeps_its_lock_only_while_the_client_reads(self):
         recipe = self.folder / "downloads.py"
-        recipe.write_text(recipe.read_text().replace('"30s"', '"3s", ttl="3s"'))
+        recipe.write_text(recipe.read_text().replace('"30s"', '"6s", ttl="6s"'))
         _, client = self.serve_downloads(ENDLESS_STATEMENT)
         with client.stream("GET", "/accounts/007/statement") as response:
             chunks = response.iter_raw()
-            while self.locks.inspect("accounts/7").holders[0].held_for < 8:
+            while self.locks.inspect("accounts/7").holders[0].held_for < 14:
                 next(chunks)
             until(lambda: self.is_free("accounts/7"))
 

@@ -168,12 +168,12 @@ class Keeping(Django):
     def test_limits_apply_to_the_block_and_not_to_the_kept_lock(self):
         client = self.enterContext(redis.from_url(REDIS))
         with self.atomic():
-            self.locked_deposit("a", at_most=2)
-            self.locked_deposit("b", ttl=2, progress_within=0.1)
-            self.locked_deposit("c", ttl=2, renew=False)
-            with leasehold.redis.Lock(client, "d", timeout=2, client=self.locks):
+            self.locked_deposit("a", at_most=5)
+            self.locked_deposit("b", ttl=5, progress_within=0.1)
+            self.locked_deposit("c", ttl=5, renew=False)
+            with leasehold.redis.Lock(client, "d", timeout=5, client=self.locks):
                 self.deposit()
-            self.locks.lock("later", at_most=3).acquire().wait_lost()
+            self.locks.lock("later", at_most=6).acquire().wait_lost()
             self.assertFalse(any(map(self.is_free, "abcd")))
         self.assertEqual(self.balance(), 4)
 

@@ -22,6 +22,14 @@ pub(crate) fn node() -> Command {
     command
 }
 
+/// Node's test runner. A failed test can leave a connection open, which must not keep it running.
+/// The exit comes once the known tests have ended, so a file must not await between its tests.
+pub(crate) fn node_runner() -> Command {
+    let mut command = node();
+    command.args(["--test", "--test-force-exit"]);
+    command
+}
+
 /// The debug build of the CLI, also if `CARGO_TARGET_DIR` has moved it.
 pub(crate) fn cli() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("debug/leasehold")

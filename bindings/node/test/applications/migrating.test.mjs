@@ -70,11 +70,11 @@ test('code that never released keeps its expiry, and its next caller skips', asy
 test('work that hangs keeps its lock for the old expiry, and then loses it', async () => {
   const [, option] = row('The work hangs').match(/Set `(\w+)`/)
   const begun = performance.now()
-  const guard = await connect(url, { ttl: '2s' })
-    .lock('hung', { [option]: '4s' })
+  const guard = await connect(url, { ttl: '6s' })
+    .lock('hung', { [option]: '8s' })
     .acquire()
   await until(async () => !(await server.exists('lock:hung')))
-  assert(performance.now() - begun > 3500)
+  assert(performance.now() - begun > 7500)
   assert.throws(() => guard.check(), Lost)
 })
 

@@ -164,13 +164,14 @@ async function testMikroOrm(t, global, Account, rows) {
 function testPrismaTimeout(t, prisma) {
   return t.test("Prisma's timeout limits the work, and not the wait for the lock", async () => {
     const lock = locks.lock('a')
-    const options = { transactionOptions: { timeout: 2000 } }
+    // It outlasts a stall, and stays below Prisma's default of 5 s.
+    const options = { transactionOptions: { timeout: 4000 } }
     const holder = await lock.acquire()
     const waiting = lock.transaction(prisma, (tx) => tx.account.count(), options)
-    await sleep(2100)
+    await sleep(4100)
     await holder.release()
     assert.equal(await waiting, 1)
-    const slow = lock.transaction(prisma, () => sleep(2100), options)
+    const slow = lock.transaction(prisma, () => sleep(4100), options)
     await assert.rejects(slow, { code: 'P2028' })
     await (await lock.tryAcquire()).release()
   })

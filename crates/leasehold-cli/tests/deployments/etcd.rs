@@ -103,9 +103,7 @@ fn the_grpc_proxy_keeps_locks() {
     let cluster = EtcdCluster::start_with(1, &defaults());
     let proxy = cluster.proxy();
     assert_eq!(doctor(&proxy.url()).seen("proxy"), "etcd's gRPC proxy");
-    deployment(&proxy.url())
-        .ttl(Duration::from_secs(6))
-        .run(|_| ());
+    deployment(&proxy.url()).run(|_| ());
 }
 
 #[test]
@@ -120,9 +118,7 @@ fn the_grpc_proxy_keeps_locks_with_authentication_or_is_refused() {
         assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
         return assert!(error.to_string().contains("cannot renew leases"), "{error}");
     }
-    deployment(&url)
-        .ttl(Duration::from_secs(8))
-        .run(|_| add_user(&cluster, "a"));
+    deployment(&url).run(|_| add_user(&cluster, "a"));
 }
 
 #[test]

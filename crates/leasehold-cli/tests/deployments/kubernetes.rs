@@ -124,7 +124,7 @@ impl Cluster {
             .args(["sh", "-c", BOOT, &machine])
             .arg(program())
             .args(arguments.take_while(|it| it != "--"))
-            .args(["--ttl", "4s", "--", "sh", "-c", script])
+            .args(["--ttl", "12s", "--", "sh", "-c", script])
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
@@ -212,8 +212,7 @@ fn the_documented_cron_job_runs_once_and_again_after_a_killed_run() {
 fn a_rotated_token_costs_no_error() {
     let cluster = Cluster::start();
     let old = fs::read_to_string(cluster.account().join("token")).unwrap();
-    let deployment = Deployment::at(cluster.url()).ttl(Duration::from_secs(8));
-    deployment.run(|workload| {
+    Deployment::at(cluster.url()).run(|workload| {
         cluster.issue_token("second");
         let secret = cluster.path("api/v1", "secrets/first");
         cluster.server.admin("DELETE", &secret, &Value::Null);

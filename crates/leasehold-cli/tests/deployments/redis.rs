@@ -13,6 +13,8 @@ use crate::harness::{Deployment, Workload, block_on, doctor, proxy};
 const REDIS: &str = include_str!("../../../../docs/stores/redis.md");
 const REDLOCK: &str = include_str!("../../../../docs/stores/redlock.md");
 const LOGIN: &str = "://locks:PASSWORD@";
+/// For rows that allow losses, so that leases expire during the fault.
+const SHORT_TTL: Duration = Duration::from_secs(4);
 /// Of [`sentinels`]: the shipped settings, and a replica that need not acknowledge.
 const WARNINGS: [&str; 3] = [
     "risk: failover timeout",
@@ -70,6 +72,7 @@ fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
         "ACL SETUSER watcher -@all resetchannels +sentinel|master +subscribe &+switch-master";
     set.tell_all(&Vec::from_iter(rules.split(' ')));
     Deployment::at(url)
+        .ttl(SHORT_TTL)
         .doctor(&WARNINGS)
         .allow_losses()
         .run(|workload| fail_over_with_a_lagging_replica(&set, workload));
@@ -113,7 +116,7 @@ fn partition_the_primary(replicas: &str, expect: impl FnOnce(Deployment) -> Depl
         "failover-timeout",
         "5000",
     ]);
-    expect(Deployment::at(url).holders_at(rerouted)).run(|workload| {
+    expect(Deployment::at(url).ttl(SHORT_TTL).holders_at(rerouted)).run(|workload| {
         routes.iter().for_each(Proxy::black_hole);
         let primary = set.server(0);
         primary.cli(&["ACL", "SETUSER", "default", "-@all", "+acl", "+client"]);
@@ -151,6 +154,7 @@ fn cluster_with_a_dead_shard() {
     let shard = cluster.primary("lock:job");
     let (primary, replica) = (cluster.server(shard), cluster.server(shard + 3));
     Deployment::at(&url)
+        .ttl(SHORT_TTL)
         .doctor(&["risk: persistence"])
         .allow_losses()
         .run(|workload| {

@@ -116,7 +116,6 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     assert_eq!(too_short.unwrap_err().kind(), ErrorKind::Invalid);
 
     Deployment::at(behind_one_name(&ensemble))
-        .ttl(Duration::from_secs(6))
         .allow_errors()
         .run(|_| ensemble.kill(2));
 }

@@ -39,7 +39,8 @@ impl Deployment {
             plan: Plan {
                 holders_url: url.clone(),
                 url,
-                ttl: Duration::from_secs(4),
+                // A holder must outlast a stall of a few seconds just before its renewal.
+                ttl: Duration::from_secs(12),
                 pause: Duration::from_millis(250),
             },
             warnings: Vec::new(),

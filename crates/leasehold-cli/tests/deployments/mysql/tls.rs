@@ -264,7 +264,7 @@ fn a_holder_and_a_waiter_survive_a_rotation() {
         client.cert.display(),
         client.key.display()
     );
-    let arguments = format!("x --ttl=9s --password-file={}", password.display());
+    let arguments = format!("x --ttl=12s --password-file={}", password.display());
     let (holder, first) = Run::holding(&url, &arguments);
     let mut waiter = Run::start(&url, &format!("{arguments} --wait=120s"));
     let row = |column: &str| {
@@ -280,7 +280,7 @@ fn a_holder_and_a_waiter_survive_a_rotation() {
     fs::write(&password, "rotated\n").unwrap();
     server.sql("FLUSH SSL; ALTER USER mutual IDENTIFIED BY 'rotated'; KILL USER mutual");
     let rotated = server.sql("SELECT UTC_TIMESTAMP(6)");
-    let outlived = format!("written > '{rotated}' + INTERVAL 10 SECOND");
+    let outlived = format!("written > '{rotated}' + INTERVAL 13 SECOND");
     until("a TTL has passed", || {
         assert!(!waiter.has_ended(), "{}", waiter.stderr());
         row(&outlived) == "1"

@@ -10,11 +10,13 @@ import java.io.IOException;
 import java.net.URI;
 import java.sql.Connection;
 import java.util.List;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
+@Tag("mysql")
 class MysqlClaimsTest extends TransactionClaimsTest {
   @Override
   List<String> settings() {

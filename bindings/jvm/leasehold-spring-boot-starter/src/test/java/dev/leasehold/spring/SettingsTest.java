@@ -18,6 +18,7 @@ import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -262,6 +263,7 @@ class SettingsTest {
           postgresql | LEASEHOLD_TEST_POSTGRES | CREATE ROLE $ LOGIN SUPERUSER; CREATE DATABASE $ | ALTER ROLE first NOLOGIN; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'first'
           mariadb | LEASEHOLD_TEST_MYSQL | FLUSH PRIVILEGES; CREATE USER $@'127.0.0.1' IDENTIFIED BY '$'; GRANT ALL ON *.* TO $@'127.0.0.1' | DROP USER first@'127.0.0.1'
           """)
+  @Tag("mysql")
   void aHolderFollowsThePoolToANewUser(
       String driver, String variable, String create, String revoke) {
     assumeTrue(System.getenv(variable) != null, variable);
@@ -302,6 +304,7 @@ class SettingsTest {
           postgresql | LEASEHOLD_TEST_POSTGRES | CREATE ROLE $ LOGIN SUPERUSER | ALTER ROLE retired NOLOGIN NOSUPERUSER
           mariadb | LEASEHOLD_TEST_MYSQL | FLUSH PRIVILEGES; CREATE USER $@'127.0.0.1' IDENTIFIED BY '$' | DROP USER retired@'127.0.0.1'
           """)
+  @Tag("mysql")
   void noCallFailsOnAnOpenConnectionOfARevokedUser(
       String driver, String variable, String create, String revoke) throws InterruptedException {
     assumeTrue(System.getenv(variable) != null, variable);
