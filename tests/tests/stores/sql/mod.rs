@@ -33,6 +33,25 @@ const UNKNOWN: Outcome = Err((ErrorKind::Unavailable, Sent::Maybe));
 const INVALID: Outcome = Err((ErrorKind::Invalid, Sent::No));
 const DENIED: Outcome = Err((ErrorKind::Denied, Sent::No));
 
+/// Checks the outcome of an attempt on a name whose next write `arm` makes fail. A slow statement is
+/// repeated, and the repeat can hide the error, so a slow attempt with another outcome does not count.
+async fn check_failure(
+    store: &impl Backend,
+    case: &str,
+    expected: Outcome,
+    mut arm: impl AsyncFnMut(&str),
+) {
+    for round in 0.. {
+        let name = format!("{case} {round}");
+        arm(&name).await;
+        let begun = std::time::Instant::now();
+        let outcome = attempt(store, &name).await;
+        if outcome == expected || round == 5 || begun.elapsed() < Duration::from_secs(1) {
+            return assert_eq!(outcome, expected, "{case}");
+        }
+    }
+}
+
 /// One attempt on a free name, without the driver's retries.
 async fn attempt(store: &impl Backend, name: &str) -> Outcome {
     let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());

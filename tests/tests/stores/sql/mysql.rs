@@ -68,13 +68,14 @@ impl Database {
         connect(&self.url).await
     }
 
-    /// Fails the next `INSERT` or `UPDATE` of the lock table with this error number.
-    async fn fail_next(&mut self, verb: &str, number: u16) {
+    /// Fails the next `INSERT` or `UPDATE` of `name` with this error number.
+    async fn fail_next(&mut self, verb: &str, name: &str, number: u16) {
         self.run(&format!(
             "DROP TABLE IF EXISTS calls; CREATE TABLE calls (id INT) ENGINE = MyISAM; \
              DROP TRIGGER IF EXISTS fail; \
              CREATE TRIGGER fail BEFORE {verb} ON leasehold_locks FOR EACH ROW \
-             IF NOT EXISTS (SELECT * FROM calls) THEN INSERT INTO calls VALUES (1); \
+             IF NEW.name = '{name}' AND NOT EXISTS (SELECT * FROM calls) THEN \
+             INSERT INTO calls VALUES (1); \
              SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}; END IF"
         ))
         .await;
@@ -95,12 +96,11 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
         ("UPDATE", &[1142], DENIED),
     ] {
         for &number in numbers {
-            db.fail_next(verb, number).await;
-            let case = format!("{verb} {number}");
-            assert_eq!(attempt(&store, &case).await, expected, "{case}");
+            let arm = async |name: &str| db.fail_next(verb, name, number).await;
+            check_failure(&store, &format!("{verb} {number}"), expected, arm).await;
         }
     }
-    db.fail_next("UPDATE", 1213).await;
+    db.fail_next("UPDATE", "a", 1213).await;
     let both = db
         .client()
         .await

@@ -92,7 +92,7 @@ async fn no_row_is_inserted_into_a_table_that_is_being_restored() {
 async fn no_insert_runs_for_a_name_that_has_a_row() {
     let mut db = Database::new("has_row").await;
     lock_and_release(&db.client().await, "x").await;
-    db.fail_next("INSERT", 1142).await;
+    db.fail_next("INSERT", "x", 1142).await;
     assert_eq!(attempt(&db.store().await, "x").await, Ok(()));
 }
 

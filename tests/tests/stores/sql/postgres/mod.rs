@@ -112,12 +112,17 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
         ("UPDATE", &["42501"], DENIED),
     ] {
         for code in codes {
-            db.run("DROP SEQUENCE IF EXISTS calls; CREATE SEQUENCE calls")
-                .await;
-            let once = format!("IF nextval('calls') = 1 THEN RAISE SQLSTATE '{code}'; END IF");
-            db.before(verb, &once).await;
-            let case = format!("{verb} {code}");
-            assert_eq!(attempt(&store, &case).await, expected, "{case}");
+            check_failure(&store, &format!("{verb} {code}"), expected, async |name| {
+                db.run("DROP SEQUENCE IF EXISTS calls; CREATE SEQUENCE calls")
+                    .await;
+                // A sweep in the background writes to the table too.
+                let once = format!(
+                    "IF NEW.name = '{name}' THEN \
+                     IF nextval('calls') = 1 THEN RAISE SQLSTATE '{code}'; END IF; END IF"
+                );
+                db.before(verb, &once).await;
+            })
+            .await;
         }
     }
 }
