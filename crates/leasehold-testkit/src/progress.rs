@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::{calls::*, holders::*, simulated::Simulated, waiters::*};
+pub use self::{calls::*, holders::*, simulated::Simulated, stopwatch::Stopwatch, waiters::*};
 #[doc(hidden)]
 pub use self::{deadlines::*, order::*};
 
@@ -21,6 +21,7 @@ mod deadlines;
 mod holders;
 mod order;
 mod simulated;
+mod stopwatch;
 mod waiters;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -123,13 +124,13 @@ pub async fn holders_reconnect(network: &impl Network, symptoms: &[Symptom]) {
         sleep(ttl / 4).await;
         network.set(Condition::Outage(symptom));
         sleep(ttl / 12 + 8 * SECOND).await;
-        let (deadline, meter) = (guard.deadline(), Meter::start(network));
+        let (deadline, stopwatch) = (guard.deadline(), Stopwatch::start());
         network.set(Condition::Healthy);
         while guard.deadline() == deadline && guard.is_held() {
             sleep(SECOND / 50).await;
         }
         // The rest is for the login and the renewal on a busy machine.
-        let took = meter.begun.elapsed();
+        let took = stopwatch.elapsed();
         if took > SECOND * 7 / 2 || !guard.is_held() {
             faults.push(format!("{symptom:?}: {:?} after {took:?}", guard.check()));
         }

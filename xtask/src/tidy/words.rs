@@ -25,9 +25,9 @@ fn found(file: &File, ban: &Ban) -> Vec<Finding> {
     if !written {
         return Vec::new();
     }
-    let hits = file
-        .lines()
-        .filter(|(_, line)| contains(line, ban.phrase) && !MARKS.iter().any(|it| line.contains(it)));
+    let hits = file.lines().filter(|(_, line)| {
+        contains(line, ban.phrase) && !MARKS.iter().any(|it| line.contains(it))
+    });
     hits.map(|(at, _)| Finding::new(&file.path, at, format!("\"{}\"", ban.phrase), ban.instead))
         .collect()
 }

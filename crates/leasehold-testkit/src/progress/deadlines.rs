@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, LockRequest, Mode};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::{task::JoinSet, time::sleep};
 
-use super::{CONNECT_TIMEOUT, Condition, Network, SECOND, Symptom, connect};
+use super::{CONNECT_TIMEOUT, Condition, Network, SECOND, Stopwatch, Symptom, connect};
 
 /// The manual promises this bound, and a second more for a lock with a minimum hold.
 const OVERTIME: Duration = Duration::from_secs(3);
@@ -80,7 +77,7 @@ pub async fn a_slow_store_reports_a_held_lock_as_busy(network: &impl Network) {
     let client = client_of_a_slow_store(network).await;
     // They end at different times of a heartbeat, so that some end during a request.
     for wait in [9000, 9700, 10_400, 11_100].map(Duration::from_millis) {
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         let refused = client.lock("held").with_wait(wait).acquire().await;
         assert_eq!(
             refused.expect_err("held").kind(),
@@ -151,7 +148,7 @@ fn every_type(client: &Client, prefix: &str) -> Vec<LockRequest> {
 async fn overrun(client: Client, mut request: LockRequest, wait: Duration) -> Option<String> {
     request.wait = Some(wait);
     let allowed = wait + OVERTIME + request.min_hold.map_or(Duration::ZERO, |_| SECOND);
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     drop(Box::pin(client.acquire(&request)).await);
     let took = begun.elapsed();
     (took > allowed).then(|| format!("{:?} took {took:?}", Vec::from_iter(request.names())))

@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use leasehold::Client;
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::{task::JoinSet, time::sleep};
 
-use super::{CONNECT_TIMEOUT, Network, Routes, SECOND, connect};
+use super::{CONNECT_TIMEOUT, Network, Routes, SECOND, Stopwatch, connect};
 
 /// While eight clients take a lock in turn, none of them waits for its heartbeat to find it free.
 pub async fn a_free_lock_does_not_lie_idle(network: &impl Network) {
@@ -17,16 +14,17 @@ pub async fn a_free_lock_does_not_lie_idle(network: &impl Network) {
     for _ in 0..8 {
         locks.push(connect(network).await.lock("busy").with_wait(120 * SECOND));
     }
-    let mut tasks = JoinSet::new();
+    let (mut tasks, stopwatch) = (JoinSet::new(), Stopwatch::start());
     for lock in locks {
+        let stopwatch = stopwatch.clone();
         tasks.spawn(async move {
             let mut grants = Vec::new();
             for _ in 0..TURNS {
                 let guard = lock.acquire().await.expect("its turn comes");
-                let granted = Instant::now();
+                let granted = stopwatch.elapsed();
                 sleep(Duration::from_millis(5)).await;
                 guard.release().await.expect("held");
-                grants.push((granted, granted.elapsed()));
+                grants.push((granted, stopwatch.elapsed() - granted));
             }
             grants
         });

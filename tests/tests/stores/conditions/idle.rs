@@ -113,7 +113,7 @@ async fn an_idle_timeout_closes_connections(mut store: Deployment) {
     hand_off(&one, &other).await;
 }
 
-table!(an_expired_guard_leaves_no_lock);
+table!(driver an_expired_guard_leaves_no_lock);
 
 /// The guard expires long before its entry, which an idle client must still remove.
 async fn an_expired_guard_leaves_no_lock(store: Deployment) {
@@ -129,7 +129,7 @@ async fn an_expired_guard_leaves_no_lock(store: Deployment) {
     next.acquire().await.unwrap().release().await.unwrap();
 }
 
-table!(several_restarts_in_one_gap);
+table!(driver several_restarts_in_one_gap);
 
 /// On Redlock they hit a majority, whose exclusions must not wait for the next call to begin.
 async fn several_restarts_in_one_gap(mut store: Deployment) {

@@ -31,7 +31,7 @@ use tokio::{
 use super::{LONG_TTL, deployment, deployment::Deployment, hold, within};
 use crate::common::{SOON, assert_error, connect, cycle, enqueue, patient, until};
 
-table!(slow_password: network, except bucket => "it has no login");
+table!(driver slow_password: network, except bucket => "it has no login");
 table!(wrong_password: network, except
     bucket kubernetes => "the URL has no password",
     zookeeper zookeeper_plain => "any password is an identity of its own");
@@ -68,7 +68,7 @@ async fn wrong_password(store: Deployment) {
     }
 }
 
-table!(refused_logins_back_off: network, except
+table!(driver refused_logins_back_off: network, except
     bucket etcd => "a login is a request and not a connection, so their own tests count them",
     zookeeper zookeeper_plain => "any password is an identity of its own");
 

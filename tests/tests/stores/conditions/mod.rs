@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Guard, backend::health::Verdict};
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{progress::Stopwatch, proxy::Proxy};
 use tokio::{
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
@@ -66,8 +66,8 @@ mod progress;
 mod reconnects;
 mod slow_logins;
 
-table!(slow_replies silent_connection silent_host distant_server restarted_server);
-table!(slow_doctor);
+table!(silent_connection silent_host restarted_server);
+table!(driver slow_replies distant_server slow_doctor);
 
 mod registers;
 
@@ -85,7 +85,7 @@ async fn slow_replies(store: Deployment) {
     kept.check().unwrap();
 }
 
-table!(replies_after_the_call_timeout: network, except bucket kubernetes mysql postgres
+table!(driver replies_after_the_call_timeout: network, except bucket kubernetes mysql postgres
     => "a renewal can need two round trips, for which `replies_after_the_timeout` has a longer TTL");
 
 /// Replies take 7 s. Other calls time out, and do not take the renewals' connection with them.
@@ -293,7 +293,10 @@ async fn renewed(guard: &Guard) {
     .await;
 }
 
+/// The `limit` leaves out the time in which the machine stalls.
 async fn within<T>(limit: Duration, what: &str, step: impl Future<Output = T>) -> T {
-    let result = timeout(limit, step).await;
-    result.unwrap_or_else(|_| panic!("{what} took over {limit:?}"))
+    let stopwatch = Stopwatch::start();
+    let result = timeout(limit + SOON, step).await.ok();
+    let result = result.filter(|_| stopwatch.elapsed() <= limit);
+    result.unwrap_or_else(|| panic!("{what} took {:?}, and not {limit:?}", stopwatch.elapsed()))
 }

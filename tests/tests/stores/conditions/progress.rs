@@ -14,18 +14,18 @@ use super::deployment::{self, Deployment};
 
 mod serial_writes;
 
-table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
-table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
-table!(a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
-table!(a_timed_call_ends_on_time a_multi_lock_rolls_back_on_time);
-table!(a_slow_store_reports_a_held_lock_as_busy);
-table!(a_late_release_is_no_loss: proxy);
+table!(holders_reconnect calls_survive_a_dropped_connection a_stall_causes_little_traffic);
+table!(driver releases_are_confirmed a_slow_store_keeps_its_connections);
+table!(driver a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
+table!(driver a_timed_call_ends_on_time a_multi_lock_rolls_back_on_time);
+table!(driver a_slow_store_reports_a_held_lock_as_busy);
+table!(driver a_late_release_is_no_loss: proxy);
 table!(a_free_lock_does_not_lie_idle: network, except bucket => "it has its own test, with serialized writes");
-table!(a_distant_waiter_gets_its_turn: proxy);
+table!(driver a_distant_waiter_gets_its_turn: proxy);
 
 // Its waiters and server need most of a core. With less, the server is overloaded, and so cannot renew.
 leasehold_testkit::on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_full_queue_costs_no_lock: proxy => |kind| deployment::run_alone(deployment::start(kind), a_full_queue_costs_no_lock);
     also: zookeeper_plain => deployment::run_alone(deployment::zookeeper_plain(), a_full_queue_costs_no_lock);
 }
