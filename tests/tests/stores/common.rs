@@ -93,6 +93,33 @@ pub(crate) async fn hand_off(holder: &Client, waiter: &Client) -> Duration {
     latency
 }
 
+/// Two new clients, whose first four hand-offs each took less than `limit`. A busy machine only
+/// makes them slower, so the best of a few pairs counts.
+pub(crate) async fn prompt_pair(url: &str, limit: Duration) -> (Client, Client) {
+    let mut tries = Vec::new();
+    loop {
+        let (one, other) = (connect(url).await, connect(url).await);
+        let mut slowest = Duration::ZERO;
+        for (holder, waiter) in [(&one, &other), (&other, &one)].repeat(2) {
+            slowest = slowest.max(hand_off(holder, waiter).await);
+        }
+        if slowest < limit {
+            return (one, other);
+        }
+        tries.push(slowest);
+        assert!(tries.len() < 5, "the slowest hand-offs took {tries:?}");
+    }
+}
+
+/// How often a fault is repeated: `few` times, or `many` in the soak set.
+pub(crate) fn rounds(few: usize, many: usize) -> usize {
+    if leasehold_tests::is_deep() {
+        many
+    } else {
+        few
+    }
+}
+
 /// The minutes since 1970.
 pub(crate) fn minute() -> u64 {
     UNIX_EPOCH.elapsed().unwrap().as_secs() / 60

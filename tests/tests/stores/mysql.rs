@@ -13,7 +13,7 @@ use leasehold::{
 use leasehold_testkit::servers::MariadbServer;
 use sqlx::{MySqlPool, mysql::MySqlPoolOptions};
 
-use crate::common::{SOON, assert_error, connect, cycle, enqueue, hand_off, patient, retry};
+use crate::common::{SOON, assert_error, connect, cycle, enqueue, patient, prompt_pair, retry};
 
 async fn pool(server: &MariadbServer) -> MySqlPool {
     let options = MySqlPoolOptions::new().max_connections(1);
@@ -24,12 +24,7 @@ async fn pool(server: &MariadbServer) -> MySqlPool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_in_another_process_has_the_lock_soon_after_the_release() {
     let server = MariadbServer::start();
-    let holder = connect(&server.url()).await;
-    let other = connect(&server.url()).await;
-    for _ in 0..3 {
-        let latency = hand_off(&holder, &other).await;
-        assert!(latency < Duration::from_secs(2), "{latency:?}");
-    }
+    prompt_pair(&server.url(), Duration::from_secs(2)).await;
 }
 
 /// A free name keeps its row for a while. Then the row goes, and its fencing token is remembered.

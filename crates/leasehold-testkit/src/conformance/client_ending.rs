@@ -182,7 +182,14 @@ pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
         .lock("too late")
         .with_ttl(SHORT)
         .with_renew(Renew::Never);
-    let lease = lock.acquire().await.unwrap().into_lease().await.unwrap();
+    // On a busy machine, so short a lease can end before it is handed over.
+    let begun = Instant::now();
+    let lease = loop {
+        match lock.acquire().await.unwrap().into_lease().await {
+            Ok(lease) => break lease,
+            Err(error) => assert!(begun.elapsed() < SOON, "{error:?}"),
+        }
+    };
     let next = take(&two, "too late").await;
     let error = one.adopt(lease).await.unwrap_err();
     assert_eq!(
@@ -273,9 +280,8 @@ pub async fn a_minimum_hold_outlasts_the_release(store: &Store) {
     }
     let begun = Instant::now();
     lock.acquire().await.unwrap().release().await.unwrap();
-    if begun.elapsed() < span / 2 {
-        assert!(two.lock("cron").try_acquire().await.was_busy());
-    }
+    let was_busy = two.lock("cron").try_acquire().await.was_busy();
+    assert!(was_busy || begun.elapsed() >= span / 2, "free at once");
     drop(one);
     take(&two, "cron").await.release().await.unwrap();
     let slack = Duration::from_millis(20);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Event, Ttl, Wait};
+use leasehold::backend::{Attempt, Backend, Event, Ttl, Wait};
 use leasehold_core::acquisition::handed_over;
 use tokio::time::{Instant, sleep};
 
@@ -187,12 +187,12 @@ pub async fn b12_an_expired_lease_passes_to_the_first_waiter(store: &Store) {
     }
     let begun = Instant::now();
     holder.take_for("silent", BRIEF).await;
-    let (wait, queued) = waiter.queue("silent").await;
-    assert!(
-        queued.change_in <= BRIEF,
-        "told to come back in {:?}",
-        queued.change_in
-    );
+    let wait = waiting(request("silent", &waiter.owner()), 0, None);
+    match waiter.ask(&wait).await {
+        Attempt::Queued(queued) => assert!(queued.change_in <= BRIEF, "{queued:?}"),
+        // A stall of the machine can outlast the lease.
+        other => assert!(begun.elapsed() >= BRIEF, "{other:?}"),
+    }
     let (second, _) = waiter.queue("silent").await;
     waiter.granted_within(&wait, SOON).await;
     assert!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::backend::{CallContext, Released};
 use tokio::time::{Instant, sleep};
 
-use super::{BRIEF, Peer, SHORT, SOON, Store, peer::request};
+use super::{Peer, SHORT, SOON, Store, peer::request};
 
 /// After a release the name is free for the next at once.
 pub async fn a_release_frees_the_name(store: &Store) {
@@ -73,7 +73,8 @@ pub async fn a_release_that_finds_nothing_serves_the_queue(store: &Store) {
     if super::lacks(peer.keeps_queue(), "a queue") {
         return;
     }
-    let lease = peer.take_for("settled", BRIEF).await;
+    // The waiter must queue before it ends, also on a machine that stalls.
+    let lease = peer.take_for("settled", Duration::from_secs(5)).await;
     let (wait, _) = waiter.queue("settled").await;
     let begun = Instant::now();
     // Some stores serve the queue at the very end of the lease, others when somebody asks.

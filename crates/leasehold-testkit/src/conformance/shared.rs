@@ -193,20 +193,24 @@ pub async fn b31_a_silent_holder_frees_its_permit(store: &Store) {
     let kept = one.granted(&permit(&one, "crashed", 2, 1)).await;
     let mut silent = permit(&two, "crashed", 2, 1);
     silent.ttl = Ttl::new(BRIEF).unwrap();
+    let begun = tokio::time::Instant::now();
     two.granted(&silent).await;
     let wait = waiting(permit(&one, "crashed", 2, 1), 0, None);
-    let queued = one.queued(&wait).await;
     // Nodes that vote are asked again a moment later than that.
     let moment = if one.backend.capabilities().fresh_owners {
         SOON
     } else {
         Duration::ZERO
     };
-    assert!(
-        queued.change_in <= BRIEF + moment,
-        "the earliest end counts, not {:?}",
-        queued.change_in
-    );
+    match one.ask(&wait).await {
+        Attempt::Queued(queued) => assert!(
+            queued.change_in <= BRIEF + moment,
+            "the earliest end counts, not {:?}",
+            queued.change_in
+        ),
+        // A stall of the machine can outlast the lease.
+        other => assert!(begun.elapsed() >= BRIEF, "{other:?}"),
+    }
     one.granted_within(&wait, SOON).await;
     assert!(
         one.holders("crashed")

@@ -55,7 +55,7 @@ async fn b02_a_key_that_somebody_deleted_is_lost_and_passes_on() {
     let lock = connect(&server)
         .await
         .lock("x")
-        .with_ttl(Duration::from_secs(3));
+        .with_ttl(Duration::from_secs(9));
     let guard = lock.acquire().await.unwrap();
     let spared = connect_with_defaults(&server.url()).await;
     let waiter = enqueue(&spared, spared.lock("x").with_wait(SOON)).await;

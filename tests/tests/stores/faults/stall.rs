@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use leasehold::{Client, ErrorKind, Guard, Loss};
+use leasehold::{ErrorKind, Guard, Loss};
 use leasehold_testkit::{conformance::client::nothing_left, servers::RedisServer};
 use leasehold_tests::holder::file_url;
 use tempfile::tempdir;
@@ -70,10 +70,11 @@ fn b10_renewal_on_its_own_thread_outlasts_a_stall() {
     for (url, _store) in stores() {
         let stalled = Builder::new_current_thread().enable_all().build().unwrap();
         stalled.block_on(async {
-            let client = Client::builder().own_thread().connect(&url).await.unwrap();
-            let lock = client.lock("computing").with_ttl(TTL * 4);
+            let client = patient().own_thread().connect(&url).await.unwrap();
+            let ttl = Duration::from_secs(6);
+            let lock = client.lock("computing").with_ttl(ttl);
             let guard = lock.acquire().await.unwrap();
-            thread::sleep(TTL * 5);
+            thread::sleep(ttl * 5 / 4);
             guard.check().unwrap();
             guard.release().await.unwrap();
         });

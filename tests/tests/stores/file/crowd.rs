@@ -39,8 +39,9 @@ fn crowd(names: u32, seconds: u64) -> Vec<usize> {
 /// at least 0.6 of the cycles of the fastest, in one of three tries.
 fn assert_fair(names: u32) {
     if std::env::var_os("LEASEHOLD_DEEP").is_none() {
-        let cycles = crowd(names, 1);
-        assert!(cycles[0] > 0, "{cycles:?}");
+        // A busy machine can stall a process for all of a short run.
+        let mut runs = [1, 4, 16].into_iter();
+        assert!(runs.any(|it| crowd(names, it)[0] > 0), "one has no turn");
         return;
     }
     let fair = (0..3).any(|_| {

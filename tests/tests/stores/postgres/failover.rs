@@ -7,7 +7,7 @@ use leasehold_testkit::servers::{PgBouncer, PostgresServer};
 use tokio::time::sleep;
 
 use super::{LONG, SOON, pool};
-use crate::common::{connect, cycle, hand_off, retry, until};
+use crate::common::{connect, cycle, prompt_pair, retry, until};
 
 const TTL: Duration = Duration::from_secs(8);
 
@@ -72,12 +72,7 @@ impl Pair {
 async fn waiters_are_notified_on_a_server_with_a_synchronous_standby() {
     let pair = Pair::start();
     Pair::set(&pair.primary, "synchronous_standby_names = '*'").await;
-    let url = pair.primary.url();
-    let (one, other) = (connect(&url).await, connect(&url).await);
-    for _ in 0..3 {
-        let latency = hand_off(&one, &other).await;
-        assert!(latency < Duration::from_secs(1), "{latency:?}");
-    }
+    prompt_pair(&pair.primary.url(), Duration::from_secs(1)).await;
 }
 
 /// The client's connection stays open, so it has to notice the new server by itself.

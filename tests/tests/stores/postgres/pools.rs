@@ -14,7 +14,7 @@ use sqlx::{ConnectOptions, postgres::PgConnectOptions};
 use tokio::time::{Instant, sleep};
 
 use super::{SOON, pool};
-use crate::common::{connect, cycle, hand_off, retry};
+use crate::common::{connect, cycle, prompt_pair, retry};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exhausted_pool_loses_no_lock() {
@@ -23,9 +23,9 @@ async fn an_exhausted_pool_loses_no_lock() {
     let store = retry("connect", || Postgres::connect(Config::from_pool(&pool))).await;
     let client = Client::new(store).unwrap();
     let _last = pool.acquire().await.unwrap();
-    let ttl = Duration::from_secs(2);
+    let ttl = Duration::from_secs(6);
     let guard = client.lock("x").with_ttl(ttl).acquire().await.unwrap();
-    sleep(ttl * 2).await;
+    sleep(ttl * 4 / 3).await;
     guard.check().unwrap();
     guard.release().await.unwrap();
 }
@@ -37,11 +37,7 @@ async fn behind_a_transaction_pool_waiters_ask_by_themselves() {
     let server = PostgresServer::start();
     let bouncer = PgBouncer::start(&server);
     let url = server.url_at(bouncer.address());
-    let (one, other) = (connect(&url).await, connect(&url).await);
-    for (holder, waiter) in [(&one, &other), (&other, &one)].repeat(2) {
-        let latency = hand_off(holder, waiter).await;
-        assert!(latency < Duration::from_secs(1), "{latency:?}");
-    }
+    let (one, _other) = prompt_pair(&url, Duration::from_secs(1)).await;
     for _ in 0..20 {
         cycle(&one.lock("x")).await;
     }

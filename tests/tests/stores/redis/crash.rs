@@ -186,7 +186,7 @@ async fn nothing_is_granted_until_a_holder_has_had_time_to_reconnect() {
 async fn calls_succeed_across_a_grace_period() {
     let mut server = snapshotting().await;
     server.restart(Data::Kept);
-    let (client, began) = (connect(&server.url()).await, Instant::now());
+    let (began, client) = (Instant::now(), connect(&server.url()).await);
     let short = client.lock("short").with_ttl(Duration::from_secs(2));
     let (short, plain) = (
         short.with_wait(Duration::from_millis(1)),

@@ -29,7 +29,7 @@ use super::{
     peer::{LONG, SOON, dial, until},
     rollbacks::{EVERY_TYPE, check_history},
 };
-use crate::common::{ACTOR, connect_with_defaults};
+use crate::common::{ACTOR, connect_with_defaults, rounds};
 
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 
@@ -120,12 +120,13 @@ async fn a_panic_while_reconnecting_fails_the_waiters() {
     assert!(error.to_string().contains("panicked"), "{error}");
 }
 
-/// Processes use locks while primaries are replaced twenty times, by command and by kill. Locks may
-/// be forgotten with a primary; all else that is promised holds, and in the end nothing is left.
+/// Processes use locks while primaries are replaced, by command and by kill, twenty times in the
+/// soak set. Locks may be forgotten with a primary; all else that is promised holds, and in the end
+/// nothing is left.
 pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replaceable) {
     let dice = Dice::new(now());
     let actors = Actors::start(ACTOR, &servers.url(), 3, dice).at_a_store_that_forgets();
-    for round in 0..20 {
+    for round in 0..rounds(4, 20) {
         let key = if round % 4 < 2 { "lock:a" } else { "lock:b" };
         servers.wait_until_whole();
         if round % 2 == 0 {
@@ -139,10 +140,10 @@ pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replac
     actors.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
 }
 
-/// Twenty times, a replica that lacks the last writes replaces its primary.
+/// Again and again, a replica that lacks the last writes replaces its primary.
 pub(super) fn lagging_replicas_admit_no_second_holder(servers: &impl Replaceable) {
     let mut actors = Actors::start_with(ACTOR, &servers.url(), EVERY_TYPE, Dice::new(now()));
-    for name in EVERY_TYPE.names.iter().cycle().take(20) {
+    for name in EVERY_TYPE.names.iter().cycle().take(rounds(4, 20)) {
         let key = format!("lock:{name}");
         servers.wait_until_whole();
         let (primary, grants) = (servers.primary(&key), actors.grants());

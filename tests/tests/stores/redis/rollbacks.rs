@@ -12,7 +12,7 @@ use leasehold_tests::chaos::{Actors, Workload, assert_none, now};
 use tokio::runtime::Runtime;
 
 use super::crash::snapshotting;
-use crate::common::{ACTOR, HISTORIES};
+use crate::common::{ACTOR, HISTORIES, rounds};
 
 /// The holds are long enough for a crash to meet them.
 pub(super) const EVERY_TYPE: Workload = Workload {
@@ -71,17 +71,17 @@ fn crash(times: usize, saves: bool, data: Data) {
 #[test]
 #[ignore = "slow"]
 fn fifty_crashes_admit_no_second_holder() {
-    crash(50, true, Data::Kept);
+    crash(rounds(8, 50), true, Data::Kept);
 }
 
 #[test]
 #[ignore = "slow"]
 fn repeated_rollbacks_to_one_snapshot_admit_no_second_holder() {
-    crash(20, false, Data::Kept);
+    crash(rounds(4, 20), false, Data::Kept);
 }
 
 #[test]
 #[ignore = "slow"]
 fn emptied_servers_admit_no_second_holder() {
-    crash(20, false, Data::Lost);
+    crash(rounds(4, 20), false, Data::Lost);
 }

@@ -63,11 +63,11 @@ async fn a_wrapped_store_repeats_no_occurrence_after_a_crash() {
 
 #[tokio::test]
 async fn a_wrapped_store_keeps_its_lock_beside_a_blocked_runtime() {
-    const TTL: Duration = Duration::from_secs(3);
+    const TTL: Duration = Duration::from_secs(6);
     let server = RedisServer::start();
     let lock = wrapped(&server).await.lock("a").with_ttl(TTL);
     let guard = lock.acquire().await.unwrap();
-    std::thread::sleep(TTL * 2);
+    std::thread::sleep(TTL * 4 / 3);
     guard.check().unwrap();
     guard.release().await.unwrap();
 }

@@ -24,7 +24,7 @@ use super::{
     replicated::{Mariadb, Postgres, Replicated},
 };
 use crate::{
-    common::{ACTOR, connect_with_defaults, cycle, retry, until},
+    common::{ACTOR, connect_with_defaults, cycle, retry, rounds, until},
     redis::rollbacks::check_history,
 };
 
@@ -227,11 +227,12 @@ async fn wait_for_a_long_period<S: Replicated>(mut servers: S) {
 /// Runs actors through so many `faults`, each of which begins with a new standby.
 async fn run<S: Replicated>(
     mut servers: S,
+    workload: Workload<'_>,
     faults: usize,
     prepare: fn(Actors) -> Actors,
     mut fault: impl AsyncFnMut(&mut S, &mut Actors),
 ) -> Vec<Record> {
-    let actors = Actors::start_with(ACTOR, &servers.url(), WORKLOAD, Dice::new(now()));
+    let actors = Actors::start_with(ACTOR, &servers.url(), workload, Dice::new(now()));
     let mut actors = prepare(actors);
     progress(&mut actors);
     for _ in 0..faults {
@@ -252,31 +253,54 @@ async fn promote_lagging_standbys<S: Replicated>(servers: S) {
         actors.add(HAND_OVERS);
         actors
     };
-    let history = run(servers, 10, with_hand_overs, async |servers, actors| {
-        servers.promote();
-        progress(actors);
-        servers.fail_over();
-    });
+    // A name that stays blocked until its lease ends does so for far longer than any stall.
+    let ttl = Duration::from_secs(60);
+    let (workload, faults) = (Workload { ttl, ..WORKLOAD }, rounds(3, 10));
+    let history = run(
+        servers,
+        workload,
+        faults,
+        with_hand_overs,
+        async |servers, actors| {
+            servers.promote();
+            progress(actors);
+            servers.fail_over();
+        },
+    );
     let history = history.await;
     let deployment = thread::current();
     let deployment = deployment.name().unwrap_or_default();
-    eprintln!(
-        "{deployment}: blocked for {:.1?}",
-        blocked::longest(&history)
+    let longest = blocked::longest(&history);
+    eprintln!("{deployment}: blocked for {longest:.1?}");
+    assert!(
+        longest.values().all(|it| *it < ttl * 2 / 3),
+        "{longest:.1?}"
     );
 }
 
 async fn switch_over<S: Replicated>(servers: S) {
-    run(servers, 2, Actors::without_errors, async |servers, _| {
-        servers.switch_over().await;
-    })
+    run(
+        servers,
+        WORKLOAD,
+        2,
+        Actors::without_errors,
+        async |servers, _| {
+            servers.switch_over().await;
+        },
+    )
     .await;
 }
 
 async fn fail_over_synchronously<S: Replicated>(servers: S) {
-    run(servers, 2, Actors::without_errors, async |servers, _| {
-        servers.fail_over_synchronously().await;
-    })
+    run(
+        servers,
+        WORKLOAD,
+        2,
+        Actors::without_errors,
+        async |servers, _| {
+            servers.fail_over_synchronously().await;
+        },
+    )
     .await;
 }
 

@@ -265,9 +265,10 @@ fn busy_worker(url: &str) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     leaving_main_frees_the_lock: any => leave_main;
     short: redis;
+    slow: etcd postgres redlock;
     except: file => "its locks end with their process";
 }
 

@@ -143,9 +143,10 @@ async fn clients_are_spread_over_a_bounded_number_of_threads() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_try_after_a_drop_finds_the_lock_free: any => try_after_drop;
     short: file;
+    slow: etcd postgres redis redlock;
 }
 
 fn try_after_drop(kind: Kind) {

@@ -40,9 +40,10 @@ async fn hold<T: Send>(_guard: T) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     blocking_work_keeps_its_lock_until_the_exit: any => work_after_main;
     short: redis;
+    slow: etcd postgres redlock;
 }
 
 fn work_after_main(kind: Kind) {
@@ -66,9 +67,10 @@ fn work_after_main(kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_job_that_main_abandons_is_recorded_as_failed: jobs => abandon_jobs;
     short: redis;
+    slow: etcd postgres;
 }
 
 fn abandon_jobs(kind: Kind) {
@@ -93,9 +95,10 @@ fn abandon_jobs(kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_lock_that_a_shutdown_dropped_ends_with_its_ttl: any => ends_with_its_ttl;
     short: file;
+    slow: etcd postgres redis redlock;
 }
 
 fn ends_with_its_ttl(kind: Kind) {

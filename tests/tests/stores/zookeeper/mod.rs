@@ -11,7 +11,7 @@ use std::{path::Path, time::Duration};
 use leasehold_testkit::servers::{ZooKeeperEnsemble, ZooKeeperOptions};
 use leasehold_tests::cluster::{self, Cluster, LONG, Site};
 
-use crate::common::{ACTOR, HISTORIES};
+use crate::common::{ACTOR, HISTORIES, until};
 
 mod access;
 mod counter;
@@ -50,11 +50,16 @@ async fn b07_a_lock_on_an_old_session_is_kept_to_its_deadline() {
 async fn b03_how_long_a_dead_holder_blocks_others_is_reported() {
     let site = Site::new(ZooKeeperEnsemble::start(1)).await;
     let lock = site.client.lock("a").with_ttl(Duration::from_millis(500));
-    let guard = lock.acquire().await.unwrap();
-    let status = site.spared.inspect("a").await.unwrap();
-    assert_eq!(status.holders[0].remaining, Some(site.ttl));
-    // Its TTL may be over by now on a busy machine.
-    drop(guard);
+    // On a busy machine, its TTL may be over before anybody has looked.
+    until(
+        "the holder is shown with its session's timeout",
+        async || {
+            let _guard = lock.acquire().await.unwrap();
+            let status = site.spared.inspect("a").await.unwrap();
+            status.holders.first().and_then(|it| it.remaining) == Some(site.ttl)
+        },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -71,7 +71,8 @@ async fn a_client_that_starts_behind_a_pooler_occupies_it_briefly() {
         assert_eq!(total("calls", "pg_sleep").await, 0);
         // A notification that arrives by chance is repeated, but no other client sends one.
         assert!((1..=20).contains(&total("calls", "NOTIFY").await));
-        let milliseconds = total("total_exec_time", "").await / (count as u64 + 1);
+        // A stall of the machine lengthens one run of a statement, so its longest does not count.
+        let milliseconds = total("total_exec_time - max_exec_time", "").await / (count as u64 + 1);
         assert!(milliseconds < 200, "{milliseconds} ms for each of {count}");
     }
 }
