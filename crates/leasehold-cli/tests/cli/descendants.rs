@@ -89,7 +89,14 @@ impl Case {
                 "--max-hold" => format!("{seconds}s"),
                 _ => "1h".into(),
             };
-            let args = ["run", "j", "--ttl", "3s", "--max-hold", &max_hold];
+            let args = [
+                "run",
+                "j",
+                "--ttl=6s",
+                "--grace=1s",
+                "--max-hold",
+                &max_hold,
+            ];
             let mut command = store.command(args.into_iter().chain(["--", "sh", "-c", what]));
             command.env("beat", format!("{beat} {}/life", store.path().display()));
             let running = Running::start(&mut command);
@@ -148,7 +155,10 @@ impl Case {
     fn gap(self, end: End) -> Result<Duration, Duration> {
         let next = format!(": > {}/next; sleep 0.3", self.store.path().display());
         let next = self.store.start(["run", "j", "--", "sh", "-c", &next]);
-        wait_until("the next waits", || self.store.waiters("j") == 1);
+        // `--max-hold` can pass the lock on before the waiter is seen.
+        wait_until("the next waits", || {
+            self.store.waiters("j") == 1 || self.last_sign("next").is_some()
+        });
         end(&self);
         assert_eq!(next.end().code(), 0);
         let (last, first) = (self.last_sign("life"), self.last_sign("next"));
@@ -224,9 +234,9 @@ fn where_proc_shows_other_processes_everything_ends_all_the_same() {
         "run",
         "j",
         "--max-hold",
-        "2s",
-        "--ttl",
-        "3s",
+        "6s",
+        "--grace",
+        "1s",
         "--",
         "sh",
         "-c",

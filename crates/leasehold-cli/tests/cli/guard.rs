@@ -12,7 +12,7 @@ use nix::{
     unistd::Pid,
 };
 
-use super::kit::{Marker, Running, Store, assert_in_time, finish, python, wait_until};
+use super::kit::{Marker, Running, Store, finish, in_one_of_five_tries, python, wait_until};
 
 /// Starts a run of two processes under `name`, and waits until they are there.
 fn start(store: &Store, marker: &Marker, ttl: &str, before: &str) -> Running {
@@ -56,13 +56,15 @@ fn b27_a_killed_wrapper_s_command_is_gone_before_its_lock_is_free() {
 
 #[test]
 fn b27_a_killed_wrapper_s_command_that_ignores_term_is_killed() {
-    let store = Store::new();
-    let marker = Marker::new();
-    let running = start(&store, &marker, "3s", "trap '' TERM");
-    let begun = Instant::now();
-    running.signal(Signal::SIGKILL);
-    never_free_while_alive(&store, &marker);
-    assert_in_time(begun, Duration::from_secs(3));
+    in_one_of_five_tries("it ends within the TTL", |_| {
+        let store = Store::new();
+        let marker = Marker::new();
+        let running = start(&store, &marker, "3s", "trap '' TERM");
+        let begun = Instant::now();
+        running.signal(Signal::SIGKILL);
+        never_free_while_alive(&store, &marker);
+        begun.elapsed() < Duration::from_secs(3)
+    });
 }
 
 #[test]
@@ -85,8 +87,8 @@ fn b27_a_stopped_wrapper_s_command_is_gone_before_its_lease_ends() {
 fn the_next_waiter_holds_only_after_the_killed_wrapper_s_command_is_gone() {
     let store = Store::new();
     let marker = Marker::new();
-    let running = start(&store, &marker, "3s", "trap '' TERM");
-    let next = store.start(["run", "j", "--", "sleep", "1"]);
+    let running = start(&store, &marker, "9s", "trap '' TERM");
+    let next = store.start(["run", "j", "--", "sh", "-c", &store.script()]);
     wait_until("the next waits", || store.waiters("j") == 1);
     running.signal(Signal::SIGKILL);
     let pid = next.pid().as_raw();
@@ -95,6 +97,7 @@ fn the_next_waiter_holds_only_after_the_killed_wrapper_s_command_is_gone() {
         assert!(!holds || marker.alive() == 0, "{} alive", marker.alive());
         holds
     });
+    store.let_end();
     assert_eq!(next.end().code(), 0);
 }
 

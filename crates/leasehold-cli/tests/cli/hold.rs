@@ -217,7 +217,7 @@ fn the_end_of_the_input_leaves_the_queue() {
 #[test]
 fn no_signal_releases_the_lock() {
     let store = Store::new();
-    let mut hold = Hold::held(&store, "job --ttl 6s");
+    let mut hold = Hold::held(&store, "job --ttl 15s");
     for signal in [
         Signal::SIGTERM,
         Signal::SIGINT,
@@ -302,14 +302,14 @@ fn after_the_maximum_hold_the_status_is_123_and_the_answer_decides_a_retry() {
 #[test]
 fn stop_comes_a_grace_period_before_the_deadline() {
     let store = Store::new();
-    let mut hold = Hold::held(&store, "job --ttl 6s --grace 2s");
+    let mut hold = Hold::held(&store, "job --ttl 15s --grace 5s");
     let _gate = store.close_gate();
     // On a busy machine the guard process is first.
     let mut stops = std::iter::repeat_with(|| hold.expect("stop"));
     let stop = stops.find(|it| it["cause"] != "unresponsive").unwrap();
     assert_eq!(stop["cause"], "expiring");
     let left = stop["remaining_ms"].as_u64().unwrap();
-    assert!((500..=2000).contains(&left), "{stop}");
+    assert!((1250..=5000).contains(&left), "{stop}");
 }
 
 #[test]

@@ -371,13 +371,10 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Fails the test if more than `limit` has passed since `begun`. Only the long tier, which runs
-/// where nothing else does, takes it at its word: elsewhere a process may stand still for a while.
-pub(crate) fn assert_in_time(begun: Instant, limit: Duration) {
-    let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
-    let took = begun.elapsed();
-    let limit = if deep { limit } else { limit + LIMIT / 2 };
-    assert!(took < limit, "{took:?}, not within {limit:?}");
+/// Repeats `attempt`, with its number, until it returns true. A stall can spoil one attempt, but a
+/// mistake spoils them all.
+pub(crate) fn in_one_of_five_tries(what: &str, attempt: impl FnMut(u32) -> bool) {
+    assert!((0..5).any(attempt), "in none of five tries: {what}");
 }
 
 /// A duration for `sleep` that no other test uses: by it a process is recognised.

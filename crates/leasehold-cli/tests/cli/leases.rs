@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use super::kit::{Marker, Running, Store, masked};
+use super::kit::{Marker, Running, Store, masked, wait_until};
 
 #[test]
 fn a_lease_outlives_its_command_and_is_renewed_and_released() {
@@ -36,7 +36,12 @@ fn a_lease_outlives_its_command_and_is_renewed_and_released() {
 #[test]
 fn b01_a_lease_that_is_over_is_lost_and_harms_nobody() {
     let store = Store::new();
-    let old = store.ask(["acquire", "j", "--ttl", "200ms"]).stdout;
+    // A stall can outlast so short a lease before it is printed.
+    let mut old = String::new();
+    wait_until("it is acquired", || {
+        old = store.ask(["acquire", "j", "--ttl", "200ms"]).stdout;
+        !old.is_empty()
+    });
     let new = store
         .ask(["acquire", "j", "--ttl", "10m", "--wait", "60s"])
         .stdout;

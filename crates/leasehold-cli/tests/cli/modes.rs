@@ -123,7 +123,7 @@ fn b33_several_locks_are_held_together() {
 fn b33_losing_one_of_several_ends_the_command_and_frees_the_others() {
     let (_server, stores) = stores();
     for store in &stores {
-        let run = long(store, &["run", "a", "--also", "b", "--ttl", "2s"]);
+        let run = long(store, &["run", "a", "--also", "b", "--ttl", "12s"]);
         store.wait_begun();
         let forced = store.ask(["release", "--force", "b", "--yes"]);
         assert_eq!(forced.code(), 0, "{forced:?}");

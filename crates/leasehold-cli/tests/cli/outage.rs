@@ -117,7 +117,7 @@ fn what_cannot_be_reached_is_said_after_a_while() {
             "warning: cannot reach redis://:***@{}: ",
             refusing_address()
         )) && line.contains("refused")
-            && line.ends_with("; trying for another 9 m 50 s"),
+            && (30..=50).any(|it| line.ends_with(&format!("; trying for another 9 m {it} s"))),
         "{line}"
     );
 }

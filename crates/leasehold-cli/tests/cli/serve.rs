@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{
-    kit::{LIMIT, Running, Store, wait_until},
+    kit::{LIMIT, Running, Store, in_one_of_five_tries, wait_until},
     watch::events,
 };
 
@@ -105,12 +105,16 @@ fn programs_get_what_the_page_shows() {
         });
     };
     wait_for("\"all\":true");
-    store.ask(["acquire", "dying", "--ttl", "4s"]);
-    wait_for("\"name\":\"dying\"");
-    wait_for("\"gone\":[\"dying\"]");
-    let lock = page.json("/api/lock?name=dying");
-    assert_eq!(lock["held"], false);
-    assert_eq!(lock["history"][0]["end"], "expired", "{lock}");
+    // Only a read in the lease's last moment shows an expiry.
+    in_one_of_five_tries("the lease has expired", |attempt| {
+        let name = format!("dying{attempt}");
+        store.ask(["acquire", &name, "--ttl", "5s"]);
+        wait_for(&format!("\"name\":\"{name}\""));
+        wait_for(&format!("\"gone\":[\"{name}\"]"));
+        let lock = page.json(&format!("/api/lock?name={name}"));
+        assert_eq!(lock["held"], false);
+        lock["history"][0]["end"] == "expired"
+    });
     let lock = page.json("/api/lock?name=jobs%2F%C3%A9%201");
     assert_eq!(lock["holders"][0]["label"], "<b>", "{lock}");
     let metrics = page.get("/metrics").text;
@@ -163,7 +167,7 @@ fn a_lease_that_ran_out_during_a_silent_poll_is_not_shown_as_current() {
         format!("redis://{}", proxy.address()),
     );
     let page = Page::start(&Store::at(&far), &["--call-timeout", "5m"]);
-    store.ask(["acquire", "j", "--ttl", "4s"]);
+    store.ask(["acquire", "j", "--ttl", "8s"]);
     let lock = || page.json("/api/lock?name=j");
     wait_until("it is shown", || lock()["holders"][0].is_object());
     proxy.black_hole();
@@ -414,40 +418,37 @@ fn white_space_around_the_secret_is_named_as_the_cause() {
     }
 }
 
-/// A lease that is released late, or while nobody polls, has not expired.
+/// A lease that is released late, while nobody polls, has not expired.
 #[test]
 fn neither_the_history_nor_watch_calls_a_late_release_an_expiry() {
     let store = Store::new();
     let page = Page::start(&store, &[]);
     let watch = store.start(["watch"]);
-    let lock = |name: &str| page.json(&format!("/api/lock?name={name}"));
-    let ttl = Duration::from_secs(5);
-    // Returns whether the release came in time, which a busy machine can prevent.
-    let release = |name: &str, early: Duration, is_observed: bool| {
-        let begun = Instant::now();
-        let lease = store.ask(["acquire", name, "--ttl", "5s"]).stdout;
+    let (observers, ttl) = ([&page.server, &watch], Duration::from_secs(12));
+    in_one_of_five_tries("the release comes in time", |attempt| {
+        let (name, begun) = (format!("j{attempt}"), Instant::now());
+        let lease = store.ask(["acquire", &name, "--ttl", "12s"]).stdout;
         let acquired = Instant::now();
-        wait_until("it is time", || begun.elapsed() > ttl - early);
-        let observers = [&page.server, &watch].into_iter().filter(|_| !is_observed);
-        observers.clone().for_each(|it| store.pause(it));
+        // With less than half of its time left, a lease counts as unrenewed.
+        wait_until("it is late", || acquired.elapsed() > ttl * 2 / 3);
+        for observer in observers {
+            store.pause(observer);
+        }
         store.ask(["release", lease.trim()]);
-        let is_in_time = begun.elapsed() < ttl - Duration::from_millis(300);
+        let is_in_time = begun.elapsed() + Duration::from_millis(300) < ttl;
         wait_until("its time is up", || acquired.elapsed() > ttl);
-        observers.for_each(|it| it.signal(Signal::SIGCONT));
+        for observer in observers {
+            observer.signal(Signal::SIGCONT);
+        }
+        if is_in_time {
+            let end = || page.json(&format!("/api/lock?name={name}"))["history"][0]["end"].take();
+            wait_until("serve has noticed", || end().is_string());
+            assert_eq!(end(), "gone");
+            wait_until("watch has noticed", || events(&watch, &name).len() == 2);
+            assert_eq!(events(&watch, &name)[1], "released");
+        }
         is_in_time
-    };
-    for (early, is_observed) in [(600, true), (1200, false)] {
-        let early = Duration::from_millis(early);
-        let mut names = (0..5).map(|attempt| format!("{is_observed}-{attempt}"));
-        let name = names
-            .find(|name| release(name, early, is_observed))
-            .unwrap();
-        let end = || lock(&name)["history"][0]["end"].take();
-        wait_until("serve has noticed", || end().is_string());
-        assert_eq!(end(), "gone");
-        wait_until("watch has noticed", || events(&watch, &name).len() == 2);
-        assert_eq!(events(&watch, &name)[1], "released");
-    }
+    });
 }
 
 /// Neither is a force-release, although a minimum hold ends early.

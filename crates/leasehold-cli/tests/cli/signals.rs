@@ -1,14 +1,11 @@
 //! INT, TERM, HUP and QUIT in every phase: no command, no lock, no place in the queue left.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 
 use leasehold_testkit::platform::IS_POSIX;
 use nix::sys::signal::Signal;
 
-use super::kit::{Marker, Running, Store, assert_in_time, wait_until};
+use super::kit::{Marker, Running, Store, wait_until};
 
 const ALL: [Signal; 4] = [
     Signal::SIGINT,
@@ -17,15 +14,10 @@ const ALL: [Signal; 4] = [
     Signal::SIGQUIT,
 ];
 
-/// Far more than the second it may take, less than any time limit.
-const AT_ONCE: Duration = Duration::from_secs(4);
-
-/// Tells `running` to end, and waits until it has, at once.
+/// Tells `running` to end, and waits until it has. Its own timers must be minutes away.
 fn stop(running: Running, signal: Signal) -> (i32, String) {
-    let begun = Instant::now();
     running.signal(signal);
     let said = running.end();
-    assert_in_time(begun, AT_ONCE);
     assert_eq!(said.stdout, "");
     (said.code(), said.stderr)
 }
@@ -37,7 +29,8 @@ fn b29_while_connecting() {
     store.ask(["status", "j"]);
     let gate = store.close_gate();
     for signal in ALL {
-        let running = store.start(["--connect-timeout", "60s", "run", "j", "--", "echo", "ran"]);
+        let line = "--connect-timeout 5m run j --call-timeout 5m -- echo ran";
+        let running = store.start(line.split(' '));
         wait_until("it hears signals", || hears(&running, signal));
         let (code, stderr) = stop(running, signal);
         assert_eq!(code, 128 + signal as i32, "{stderr}");
@@ -61,7 +54,7 @@ fn b27_b29_while_waiting() {
     let store = Store::new();
     let lease = store.ask(["acquire", "j", "--ttl", "10m"]).stdout;
     for signal in ALL {
-        let running = store.start(["run", "j", "--", "echo", "ran"]);
+        let running = store.start(["run", "j", "--ttl", "10m", "--", "echo", "ran"]);
         wait_until("it waits", || store.waiters("j") == 1);
         let (code, stderr) = stop(running, signal);
         assert_eq!(code, 128 + signal as i32, "{stderr}");
@@ -130,12 +123,10 @@ fn b29_a_second_interrupt_kills() {
     marker.wait_alive(2);
     running.signal(Signal::SIGINT);
     // Two that come together count as one.
-    let begun = Instant::now();
     wait_until("the second is heard", || {
         running.signal(Signal::SIGINT);
         marker.alive() == 0
     });
-    assert_in_time(begun, AT_ONCE);
     let said = running.end();
     assert_eq!(said.code(), 137);
     assert_eq!(

@@ -21,9 +21,10 @@ fn backup() -> String {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     copying_a_crontab_changes_no_verdict: jobs => |kind| copy(&Store::on(kind));
     short: file;
+    slow: postgres etcd;
 }
 
 fn copy(store: &Store) {

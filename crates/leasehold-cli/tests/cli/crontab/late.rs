@@ -101,9 +101,10 @@ fn a_late_call_reports_no_outage_that_begins_after_the_question() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_line_skips_a_live_holder_at_once_and_never_starts_late: jobs => |kind| skip(&Store::on(kind));
     short: file;
+    slow: postgres etcd;
 }
 
 fn skip(store: &Store) {

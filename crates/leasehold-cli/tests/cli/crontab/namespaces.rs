@@ -152,9 +152,10 @@ fn hosts_with_different_release_folders_run_a_line_once_and_see_its_failure() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     two_files_with_one_name_warn_unless_namespaces_keep_them_apart: jobs => |kind| two_files(&Store::on(kind));
     short: file;
+    slow: postgres etcd;
 }
 
 /// The two commands differ, and get the same name.

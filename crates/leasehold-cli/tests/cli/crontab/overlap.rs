@@ -41,9 +41,10 @@ fn overlap(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     runs_overlap_and_a_late_failure_fails_the_check: jobs => |kind| overlap(&Store::on(kind));
     short: file redis;
+    slow: postgres etcd;
 }
 
 #[test]
@@ -109,9 +110,10 @@ fn crash(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_killed_run_is_no_success_and_fails_the_check: jobs => |kind| crash(&Store::on(kind));
     short: file redis;
+    slow: postgres etcd;
 }
 
 #[test]

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::{FILE, ask, command, daily, due_now, job, seconds, write};
-use crate::kit::{Running, Store, finish, wait_until};
+use crate::kit::{Running, Store, finish, in_one_of_five_tries, wait_until};
 
 const PAGE: &str = include_str!("../../../../../docs/scheduled-jobs.md");
 const CURRENT: &str = env!("CARGO_BIN_EXE_leasehold");
@@ -208,30 +208,33 @@ fn a_resume_by_prefix_reaches_the_lines_without_a_record_of_their_schedule() {
 #[test]
 #[ignore = "slow"]
 fn a_long_pause_is_stored_for_every_line_before_its_runs_are_counted() {
-    let store = &Store::new();
-    write(
-        store,
-        &(job("a", "* * * * *", "true") + &job("b", "@daily", "true")),
-    );
-    let began = Instant::now();
-    let pause = Running::start(&mut command(
-        store,
-        "jobs --pause --for 150d --json --crontab",
-    ));
-    wait_until("the last line is paused", || {
-        store.status("b")["pause"].is_object()
+    in_one_of_five_tries("storing takes less time than counting", |_| {
+        let store = &Store::new();
+        write(
+            store,
+            &(job("a", "* * * * *", "true") + &job("b", "@daily", "true")),
+        );
+        let began = Instant::now();
+        let pause = Running::start(&mut command(
+            store,
+            "jobs --pause --for 150d --json --crontab",
+        ));
+        wait_until("the last line is paused", || {
+            store.status("b")["pause"].is_object()
+        });
+        let stored = began.elapsed();
+        let line = pause.end().json()["changed"][0].take();
+        let is_in_time = stored < began.elapsed() / 2;
+        let time = |key: &str| humantime::parse_rfc3339(line[key].as_str().unwrap()).unwrap();
+        let span = time("last_skipped").duration_since(time("first_skipped"));
+        let count = span.unwrap().as_secs() / 60 + 1;
+        // The pause also skips the current minute, if a call could still start that.
+        assert!(
+            line["skipped"] == count && (216_000..=216_001).contains(&count),
+            "{line}"
+        );
+        is_in_time
     });
-    let stored = began.elapsed();
-    let line = pause.end().json()["changed"][0].take();
-    assert!(stored < began.elapsed() / 2, "{stored:?}");
-    let time = |key: &str| humantime::parse_rfc3339(line[key].as_str().unwrap()).unwrap();
-    let span = time("last_skipped").duration_since(time("first_skipped"));
-    let count = span.unwrap().as_secs() / 60 + 1;
-    // The pause also skips the current minute, if a call could still start that.
-    assert!(
-        line["skipped"] == count && (216_000..=216_001).contains(&count),
-        "{line}"
-    );
 }
 
 #[test]
@@ -401,9 +404,10 @@ fn run_through_a_pause(store: &Store, other_cli: &Path) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     two_runners_obey_a_pause_of_their_whole_crontab: jobs =>
         |kind| run_through_a_pause(&Store::on(kind), Path::new(CURRENT));
+    slow: redis;
 }
 
 on_deployments! {

@@ -295,8 +295,9 @@ fn a_line_gets_the_ttl_that_its_schedule_and_its_partners_allow() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_lines_ttl_is_never_below_the_stores_default: jobs => |kind| least_ttl(&Store::on(kind));
+    slow: redis_sentinel postgres etcd;
 }
 
 fn least_ttl(store: &Store) {
@@ -319,7 +320,7 @@ fn least_ttl(store: &Store) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "soak"]
 fn a_daily_job_survives_the_outage_that_check_prints_at_the_worst_moment() {
     let server = RedisServer::start();
     let store = &Store::at(&server.url());

@@ -66,9 +66,10 @@ fn a_probe_that_hangs_delays_neither_a_call_nor_the_stop() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     the_probe_accepts_a_new_store: jobs => |kind| probe(&Store::on(kind));
     short: file;
+    slow: postgres etcd;
 }
 
 fn probe(store: &Store) {

@@ -132,8 +132,9 @@ fn never_overlaps(language: &str, kind: Kind) {
 }
 
 on_deployments! {
-    #[ignore = "needs Go"]
+    #[ignore = "soak"]
     the_go_helper_never_overlaps_with_its_successor: any => |kind| never_overlaps("go", kind);
+    slow: redis postgres etcd;
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn a_silent_holder_is_no_run(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "needs faketime"]
+    #[ignore = "soak"]
     verdicts: jobs => |kind| {
         let readers: &[i64] = match kind {
             // etcd has no clock of its own to compare a fast one with.
@@ -169,6 +169,7 @@ on_deployments! {
         a_wrong_clock_changes_no_verdict(store, readers);
         a_silent_holder_is_no_run(store);
     };
+    slow: redis postgres etcd;
 }
 
 #[test]

@@ -99,9 +99,10 @@ fn each_occurrence_runs_once(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     each_occurrence_runs_once: jobs => |kind| each_occurrence_runs_once(&Store::on(kind));
     short: file redis;
+    slow: postgres etcd;
 }
 
 /// A restart gives every lease its full length again, as an election does.
@@ -123,7 +124,7 @@ fn a_live_run_blocks_the_next_occurrence_and_a_killed_one_is_not_repeated() {
     let (store, [first, second]) = (&Store::new(), [20, 0].map(Daily::minutes_ago));
     let run = first.start(
         store,
-        "--retry-failed --ttl 3s",
+        "--retry-failed --ttl 12s",
         &["sh", "-c", &store.script()],
     );
     store.wait_begun();

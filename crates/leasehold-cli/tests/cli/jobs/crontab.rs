@@ -11,8 +11,9 @@ use super::ask;
 use crate::kit::{Running, Store, wait_until};
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     three_runners_start_each_occurrence_once: jobs => three_runners;
+    slow: redis;
 }
 
 /// Two lines share a lock, and a third fails.

@@ -29,7 +29,7 @@ fn start_daemon(store: &Store, host: &str) -> Running {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak"]
 fn three_cron_daemons_run_each_minute_once_on_every_store() {
     platform::require_root();
     // The file store serves one machine.

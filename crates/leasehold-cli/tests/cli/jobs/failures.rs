@@ -93,10 +93,11 @@ fn fail_crash_and_recover(store: &Store, other: Option<&Path>) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     status_names_the_crash_after_the_job_has_recovered: jobs =>
         |kind| fail_crash_and_recover(&Store::on(kind), None);
     short: file;
+    slow: postgres etcd;
 }
 
 on_deployments! {

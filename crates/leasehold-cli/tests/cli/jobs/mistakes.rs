@@ -161,7 +161,7 @@ fn a_job_shows_the_daemon_that_it_waits_for_and_keeps_its_commands_status() {
     );
 
     let said = daily
-        .start(store, "--now --max-hold 2s", &["sh", "-c", &script])
+        .start(store, "--now --max-hold 6s", &["sh", "-c", &script])
         .end();
     assert!(
         said.code() == 123 && said.stderr.contains("when it exited with 0"),

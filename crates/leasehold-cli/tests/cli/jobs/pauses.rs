@@ -40,9 +40,10 @@ fn pause_and_resume(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_pause_outlasts_a_manual_run_and_the_record: jobs => |kind| pause_and_resume(&Store::on(kind));
     short: file redis;
+    slow: postgres etcd;
 }
 
 fn pause_for_weeks(store: &Store) {
@@ -72,10 +73,11 @@ fn pause_for_weeks(store: &Store) {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     a_pause_of_weeks_keeps_the_host_process_and_times_of_the_last_runs: jobs =>
         |kind| pause_for_weeks(&Store::on(kind));
     short: file redis;
+    slow: postgres etcd;
 }
 
 #[test]

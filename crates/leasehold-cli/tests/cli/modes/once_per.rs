@@ -131,17 +131,22 @@ fn staggered_timers_start_a_period_apart(store: &Store) {
     const PERIOD: Duration = Duration::from_secs(12);
     let job = "run staggered --ttl 3s --once-per 12s --unaligned";
     let first = crash(store, job, Duration::ZERO);
-    let mut starts = vec![Duration::ZERO];
-    for tick in 1..10 {
+    // The last run started at some time between its call and its end.
+    let (mut last, mut starts, mut tick) = (first..Instant::now(), 1, 0);
+    while starts < 3 {
+        tick += 1;
         thread::sleep((PERIOD / 3 * tick).saturating_sub(first.elapsed()));
+        let called = Instant::now();
         if runs(store, job, 1) == 1 {
-            starts.push(first.elapsed());
+            let gap = last.start.elapsed();
+            assert!(gap >= PERIOD * 5 / 6, "it ran again within {gap:?}");
+            last = called..Instant::now();
+            starts += 1;
+        } else {
+            let gap = called.duration_since(last.end);
+            assert!(gap < PERIOD * 3 / 2, "it was still skipped after {gap:?}");
         }
     }
-    assert!(starts.len() >= 3, "{starts:?}");
-    // The times are those of the exits, which lag by varying amounts.
-    let is_apart = |pair: &[Duration]| pair[1] >= pair[0] + PERIOD * 5 / 6;
-    assert!(starts.windows(2).all(is_apart), "{starts:?}");
 }
 
 fn a_waiter_s_minimum_hold_starts_with_its_guard(store: &Store) {
@@ -239,7 +244,8 @@ fn the_options_of_run_apply_to_a_periodic_job() {
 }
 
 on_deployments! {
-    #[ignore = "slow"]
+    #[ignore = "soak"]
     periodic_jobs: jobs => all_scenarios;
+    slow: redis postgres etcd;
     except: file => "it frees a crashed holder at once; see `periodic_jobs_in_a_file`";
 }

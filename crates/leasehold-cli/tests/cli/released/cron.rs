@@ -22,7 +22,7 @@ fn minute() -> u64 {
 fn switch(store: &Store, first: u64) {
     for (minute, old_is_first) in (first..).zip([true, false, false, true]) {
         let due = UNIX_EPOCH + Duration::from_secs(minute * 60);
-        thread::sleep(due.duration_since(SystemTime::now()).unwrap());
+        thread::sleep(due.duration_since(SystemTime::now()).unwrap_or_default());
         for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
             let mut command = match is_old {
                 true => Cli::previous().command(store, "run --once-per 1m"),
@@ -58,14 +58,14 @@ on_deployments! {
 fn share(store: &Store) {
     let began = Instant::now();
     for (period, old_is_first) in (0..).zip([true, false, false, true]) {
-        thread::sleep((Duration::from_secs(10) * period).saturating_sub(began.elapsed()));
+        thread::sleep((Duration::from_secs(20) * period).saturating_sub(began.elapsed()));
         for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
             let cli = if is_old {
                 Cli::previous()
             } else {
                 Cli::current()
             };
-            let said = cli.ask(store, "run job --once-per 10s --ttl 4s -- echo ran");
+            let said = cli.ask(store, "run job --once-per 20s --ttl 8s -- echo ran");
             assert_eq!(
                 (said.code(), &*said.stdout),
                 (0, output),
