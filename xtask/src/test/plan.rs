@@ -2,7 +2,7 @@
 
 use std::{env, num::NonZero, process::Command, thread, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::{
     build::Program,
@@ -56,6 +56,10 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
             planned.push(run);
         }
     }
+    ensure!(
+        scope.is_whole() || !planned.is_empty(),
+        "no test is selected"
+    );
     // Most tests wait for servers and leases far longer than they compute. The others have more
     // threads instead, or measure how long something takes, so a part runs one at a time.
     let (at_a_time, minutes) = match scope.tier {

@@ -377,6 +377,12 @@ pub(crate) fn in_one_of_five_tries(what: &str, attempt: impl FnMut(u32) -> bool)
     assert!((0..5).any(attempt), "in none of five tries: {what}");
 }
 
+/// The same for an attempt that can also succeed by chance in spite of a mistake.
+pub(crate) fn in_three_of_five_tries(what: &str, mut attempt: impl FnMut(u32) -> bool) {
+    let third = (0..5).filter(|it| attempt(*it)).nth(2);
+    assert!(third.is_some(), "in under three of five tries: {what}");
+}
+
 /// A duration for `sleep` that no other test uses: by it a process is recognised.
 pub(crate) struct Marker(String);
 

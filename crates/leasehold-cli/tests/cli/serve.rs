@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{
-    kit::{LIMIT, Running, Store, in_one_of_five_tries, wait_until},
+    kit::{LIMIT, Running, Store, in_one_of_five_tries, in_three_of_five_tries, wait_until},
     watch::events,
 };
 
@@ -106,7 +106,7 @@ fn programs_get_what_the_page_shows() {
     };
     wait_for("\"all\":true");
     // Only a read in the lease's last moment shows an expiry.
-    in_one_of_five_tries("the lease has expired", |attempt| {
+    in_three_of_five_tries("the lease has expired", |attempt| {
         let name = format!("dying{attempt}");
         store.ask(["acquire", &name, "--ttl", "5s"]);
         wait_for(&format!("\"name\":\"{name}\""));

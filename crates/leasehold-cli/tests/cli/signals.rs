@@ -119,7 +119,8 @@ fn b29_a_second_interrupt_kills() {
     let store = Store::new();
     let marker = Marker::new();
     let script = marker.script("trap '' INT TERM");
-    let running = store.start(["run", "j", "--ttl", "10m", "--", "sh", "-c", &script]);
+    let line = "run j --ttl 10m --grace 2m -- sh -c".split(' ');
+    let running = store.start(line.chain([&*script]));
     marker.wait_alive(2);
     running.signal(Signal::SIGINT);
     // Two that come together count as one.

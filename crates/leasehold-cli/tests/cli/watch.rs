@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::{
-    kit::{Running, Store, in_one_of_five_tries, wait_until},
+    kit::{Running, Store, in_one_of_five_tries, in_three_of_five_tries, wait_until},
     terminal::Terminal,
 };
 
@@ -42,7 +42,7 @@ fn programs_are_told_of_what_happens_in_lines() {
         events(&watch, "new").contains(&"released".into())
     });
     // Only a read in the lease's last moment shows an expiry.
-    in_one_of_five_tries("the loss is seen", |attempt| {
+    in_three_of_five_tries("the loss is seen", |attempt| {
         let name = format!("dying{attempt}");
         store.ask(["acquire", &name, "--ttl", "5s"]);
         wait_until("its end is seen", || events(&watch, &name).len() == 2);

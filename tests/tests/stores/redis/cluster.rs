@@ -200,8 +200,8 @@ async fn b20_a_silent_primary_costs_no_lock_of_the_others() {
 
 #[test]
 #[ignore = "slow"]
-fn b20_locks_in_a_cluster_are_in_use_through_twenty_failovers() {
-    failover::locks_are_in_use_through_twenty_failovers(RedisCluster::start());
+fn b20_locks_in_a_cluster_are_in_use_through_repeated_failovers() {
+    failover::locks_are_in_use_through_repeated_failovers(RedisCluster::start());
 }
 
 /// Each slot goes to another server. Nothing is forgotten on the way.

@@ -123,7 +123,7 @@ async fn a_panic_while_reconnecting_fails_the_waiters() {
 /// Processes use locks while primaries are replaced, by command and by kill, twenty times in the
 /// soak set. Locks may be forgotten with a primary; all else that is promised holds, and in the end
 /// nothing is left.
-pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replaceable) {
+pub(super) fn locks_are_in_use_through_repeated_failovers(mut servers: impl Replaceable) {
     let dice = Dice::new(now());
     let actors = Actors::start(ACTOR, &servers.url(), 3, dice).at_a_store_that_forgets();
     for round in 0..rounds(4, 20) {

@@ -70,7 +70,7 @@ fn crash(times: usize, saves: bool, data: Data) {
 
 #[test]
 #[ignore = "slow"]
-fn fifty_crashes_admit_no_second_holder() {
+fn repeated_crashes_admit_no_second_holder() {
     crash(rounds(8, 50), true, Data::Kept);
 }
 

@@ -166,8 +166,8 @@ async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
 
 #[test]
 #[ignore = "slow"]
-fn b20_locks_behind_sentinels_are_in_use_through_twenty_failovers() {
-    failover::locks_are_in_use_through_twenty_failovers(SentinelSet::start());
+fn b20_locks_behind_sentinels_are_in_use_through_repeated_failovers() {
+    failover::locks_are_in_use_through_repeated_failovers(SentinelSet::start());
 }
 
 #[test]

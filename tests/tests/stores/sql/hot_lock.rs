@@ -147,11 +147,8 @@ async fn long_holders_keep_their_locks(site: &Site) {
     site.proxy.distance(SECOND / 20);
     let outlast = async |crowd: &Crowd| {
         sleep(TTL * 2).await;
-        until("the crowd has tried", async || {
-            crowd.failures.load(SeqCst) > 500
-        })
-        .await;
         assert_eq!(crowd.grants.load(SeqCst), 0);
+        assert!(crowd.failures.load(SeqCst) > 500, "the crowd is too slow");
     };
 
     let mut former = site.former_run(&["--ttl", "9s", "--", "sh", "-c", "echo; cat"]);

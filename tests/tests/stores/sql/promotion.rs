@@ -112,7 +112,7 @@ fn the_url_sets_the_length_of_the_grace_period() {
 
 #[test]
 #[ignore = "slow"]
-fn ten_lagging_standbys_admit_no_second_holder() {
+fn lagging_standbys_admit_no_second_holder() {
     on_each_deployment!(promote_lagging_standbys);
 }
 
