@@ -1,4 +1,4 @@
-//! The load cases. The tests assert on a few seeds of them, and [`super::table`] measures them all.
+//! The load cases. The tests assert on a few seeds of them, and [`super::floors`] measures them all.
 
 use super::{
     MILLISECOND, SECOND,

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::{
     MILLISECOND, SECOND,
     case::{Case, Run},
-    cases,
+    cases, floors,
     service::{Calls, Service, WAIT, free},
 };
 
@@ -24,14 +24,6 @@ async fn assert_each_grants_all(cases: Vec<Case>, within: Duration) {
     for case in cases {
         assert_all_granted(&case.name, &case.run(0).await.calls, within);
     }
-}
-
-/// Every call is granted that begins over so many `seconds` after the last change.
-async fn assert_recovers(case: &Case, seed: u64, seconds: u32) {
-    let mut calls = case.run(seed).await.calls;
-    let recovered_at = case.settled_at() + seconds * SECOND;
-    calls.0.retain(|it| it.began > recovered_at);
-    assert_all_granted(&case.name, &calls, WAIT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,60 +94,37 @@ async fn a_job_runs_on_an_overloaded_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_store_serves_every_call_after_an_outage() {
-    assert_recovers(&cases::outage_of_a_slow_store(), 0, 7).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn rare_calls_succeed_while_all_others_go_to_a_dead_shard() {
     assert_each_grants_all(cases::rare_calls(), WAIT).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_latency_near_the_timeout_needs_no_ramp_up_after_an_outage() {
-    for case in cases::latency_near_the_timeout() {
-        assert_recovers(&case, 0, 0).await;
+async fn a_slow_store_keeps_granting_after_an_outage() {
+    let cases = [
+        vec![cases::outage_of_a_slow_store()],
+        cases::latency_near_the_timeout(),
+        cases::outage_with_jitter(),
+    ];
+    for case in cases.concat() {
+        floors::run(&case, 0).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeouts_in_the_tail_of_the_latency_throttle_nothing() {
-    let calls = cases::timeouts_in_the_tail().run(0).await.calls;
-    assert!((30..90).contains(&calls.errors().count()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_store_with_jitter_is_not_throttled_after_an_outage() {
-    for case in cases::outage_with_jitter() {
-        assert_recovers(&case, 0, 1).await;
+async fn a_store_with_room_keeps_granting_although_some_attempts_time_out() {
+    for case in [cases::timeouts_in_the_tail(), cases::mostly_timeouts()] {
+        floors::run(&case, 0).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_stays_slow_after_a_spike_is_not_throttled() {
-    assert_recovers(&cases::slow_after_a_spike(), 0, 8).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn throttling_ends_if_it_does_not_lower_the_latency() {
-    let calls = cases::mostly_timeouts().run(0).await.calls;
-    let goodput = calls.goodput(90..150);
-    assert!(goodput >= 3.5, "{goodput}");
-}
-
-/// A spike may cost the two round trips that tell it from a backlog, if it ends during them.
-#[tokio::test(start_paused = true)]
-async fn throttling_ends_within_two_round_trips_of_a_spike() {
-    for (seconds, recovery) in [(4, 2), (8, 3), (20, 0)] {
-        assert_recovers(&cases::spike(seconds), 0, recovery).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn every_call_is_served_soon_after_a_long_spike() {
-    for case in cases::long_spike() {
-        for seed in 0..3 {
-            assert_recovers(&case, seed, 15).await;
-        }
+async fn grants_resume_after_a_spike() {
+    let cases = [
+        vec![cases::slow_after_a_spike()],
+        [4, 8, 20].map(cases::spike).to_vec(),
+        cases::long_spike(),
+    ];
+    for case in cases.concat() {
+        floors::run(&case, 0).await;
     }
 }

@@ -11,7 +11,7 @@ use super::{
 use crate::{Client, Error, Guard, Lock, driver::state::LockState, random::Random};
 
 pub(super) const WAIT: Duration = Duration::from_secs(5);
-pub(super) const HOLD: Duration = Duration::from_millis(20);
+const HOLD: Duration = Duration::from_millis(20);
 
 pub(super) struct Service {
     pub(super) store: Store,
@@ -134,12 +134,6 @@ impl Service {
 }
 
 impl Calls {
-    /// The grants per second during these `seconds`.
-    pub(super) fn goodput(&self, seconds: Range<u64>) -> f64 {
-        let is_within = |it: &&Call| seconds.contains(&it.ended.as_secs());
-        self.granted().filter(is_within).count() as f64 / (seconds.end - seconds.start) as f64
-    }
-
     pub(super) fn granted(&self) -> impl Iterator<Item = &Call> {
         self.0.iter().filter(|it| it.error.is_none())
     }

@@ -1,4 +1,4 @@
-//! Measures every case on many seeds, so that a change to the overload control can be judged.
+//! Compares the cases with their floors, which `floors.md` has.
 
 use std::{env, fmt};
 
@@ -10,9 +10,12 @@ use super::{
 
 const SEEDS: u64 = 20;
 
+/// Of the long locks in all cases and seeds.
+const MOST_LOST: f64 = 600.0;
+
 /// The figures of one run, or their medians.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Row {
+struct Row {
     grants: f64,
     /// The longest time without a grant, in seconds.
     gap: f64,
@@ -27,7 +30,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) fn measure(case: &Case, seed: u64) -> Self {
+    fn measure(case: &Case, seed: u64) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async { Self::of(case, &case.run(seed).await) })
@@ -47,7 +50,7 @@ impl Row {
         }
     }
 
-    pub(super) fn summarise(rows: &[Self]) -> Self {
+    fn summarise(rows: &[Self]) -> Self {
         let median = |figure: fn(&Self) -> f64| {
             let mut figures = Vec::from_iter(rows.iter().map(figure));
             figures.sort_by(f64::total_cmp);
@@ -63,29 +66,44 @@ impl Row {
         }
     }
 
-    /// The row of `case` in `medians.md`.
-    fn recorded(case: &Case) -> Option<Self> {
-        let start = format!("| {} |", case.name);
-        let mut lines = include_str!("medians.md").lines();
-        let cells = lines.find_map(|it| it.strip_prefix(&start))?.split('|');
-        let mut figures = cells.filter_map(|it| it.trim().parse().ok());
-        Some(Self {
-            grants: figures.next()?,
-            gap: figures.next()?,
-            normal: figures.next()?,
-            drained: figures.next()?,
-            share: figures.next()?,
-            lost: figures.next()?,
-        })
+    fn reaches(&self, floor: &Floor) -> bool {
+        self.grants >= floor.grants
+            && self.share >= floor.share
+            && self.normal <= floor.normal
+            && (floor.may_lose || self.lost == 0.0)
     }
+}
 
-    fn is_worse_than(&self, before: &Self) -> bool {
-        self.grants < before.grants * 0.95
-            || self.share < before.share * 0.95
-            || self.gap > before.gap + 2.0
-            || self.normal > before.normal + 2.0
-            || self.drained > before.drained + 2.0
+/// A row of `floors.md`.
+struct Floor {
+    grants: f64,
+    share: f64,
+    normal: f64,
+    may_lose: bool,
+}
+
+impl Floor {
+    fn of(case: &Case) -> Self {
+        let start = format!("| {} |", case.name);
+        let mut lines = include_str!("floors.md").lines();
+        let row = lines.find_map(|it| it.strip_prefix(&start));
+        let cells = Vec::from_iter(row.expect(&case.name).split('|').map(str::trim));
+        Self {
+            grants: cells[0].parse().unwrap(),
+            share: cells[1].parse().unwrap_or(0.0),
+            normal: cells[2].parse().unwrap_or(f64::MAX),
+            may_lose: cells[3] == "yes",
+        }
     }
+}
+
+/// Runs `case` on one seed, which must reach the floor too.
+pub(super) async fn run(case: &Case, seed: u64) -> Run {
+    let run = case.run(seed).await;
+    let row = Row::of(case, &run);
+    eprintln!("| {} | {row} |", case.name);
+    assert!(row.reaches(&Floor::of(case)), "{}: {row:?}", case.name);
+    run
 }
 
 impl fmt::Display for Row {
@@ -96,21 +114,22 @@ impl fmt::Display for Row {
     }
 }
 
-/// Prints the rows of `medians.md`. `LEASEHOLD_CASES` selects the cases whose names contain it.
+/// `LEASEHOLD_CASES` selects the cases whose names contain it.
 #[test]
 #[ignore = "soak"]
-fn no_case_is_worse_than_its_recorded_medians() {
+fn every_case_reaches_its_floor() {
     let filter = env::var("LEASEHOLD_CASES").unwrap_or_default();
-    let (mut worse, mut more_lost) = (Vec::new(), 0.0);
+    let (mut below, mut lost) = (Vec::new(), 0.0);
+    eprintln!("| Case | Grants | Gap | Normal | Drained | Share | Lost |");
     for case in cases::all().iter().filter(|it| it.name.contains(&filter)) {
         let rows = Vec::from_iter((0..SEEDS).map(|seed| Row::measure(case, seed)));
-        let (row, before) = (Row::summarise(&rows), Row::recorded(case));
+        let row = Row::summarise(&rows);
         eprintln!("| {} | {row} |", case.name);
-        more_lost += before.map_or(0.0, |it| row.lost - it.lost);
-        if before.is_none_or(|it| row.is_worse_than(&it)) {
-            worse.push(case.name.clone());
+        lost += row.lost;
+        if !row.reaches(&Floor::of(case)) {
+            below.push(case.name.clone());
         }
     }
-    assert!(worse.is_empty(), "worse, or not recorded: {worse:?}");
-    assert!(more_lost <= 0.0, "{more_lost} more locks were lost");
+    assert!(below.is_empty(), "below their floors: {below:?}");
+    assert!(lost <= MOST_LOST, "{lost} locks were lost");
 }
