@@ -20,7 +20,6 @@
 pub(crate) mod activity;
 pub(crate) mod address;
 pub(crate) mod clients;
-pub(crate) mod congestion;
 pub(crate) mod dials;
 pub(crate) mod duration;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]

@@ -12,7 +12,6 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     mem,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{self, Poll},
     time::Duration,
 };
@@ -26,51 +25,14 @@ use crate::clock::Clock;
 /// How long a store that is usually fast may take before a call is repeated. It ends no request.
 pub(crate) const DELAY: Duration = Duration::from_secs(1);
 
+/// A reply that takes this long shows a slow store. Below it, not even twice the load causes repeats.
+pub(crate) const SLOW: Duration = Duration::from_millis(500);
+
 /// How long a client gets to reconnect before the second attempt of a call.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
 
 /// How soon a store removes what a failed request may have left behind.
 pub(crate) const CLEANUP: Duration = Duration::from_millis(500);
-
-/// The shorter of the last two response times, so that one slow reply does not count.
-#[derive(Debug, Default)]
-pub(crate) struct Latency([AtomicU64; 2]);
-
-impl Latency {
-    pub(crate) fn record(&self, sample: Duration) {
-        let micros = u64::try_from(sample.as_micros()).unwrap_or(u64::MAX);
-        self.0[1].store(self.0[0].swap(micros, Relaxed), Relaxed);
-    }
-
-    pub(crate) fn get(&self) -> Duration {
-        Duration::from_micros(self.0[0].load(Relaxed).min(self.0[1].load(Relaxed)))
-    }
-
-    pub(crate) fn last(&self) -> Duration {
-        Duration::from_micros(self.0[0].load(Relaxed))
-    }
-
-    /// Records how long `request` takes, if it succeeds.
-    pub(crate) async fn measure<T, E>(
-        &self,
-        clock: &Clock,
-        request: impl Future<Output = Result<T, E>> + Send,
-    ) -> Result<T, E> {
-        let sent = clock.now();
-        request.await.inspect(|_| self.record(clock.now() - sent))
-    }
-
-    /// After how long a reply is overdue.
-    pub(crate) fn overdue(&self) -> Duration {
-        delay(1, self.get())
-    }
-}
-
-/// Whether `latency` is as low as it gets, by the `lowest` so far. A higher one suggests a queue.
-pub(crate) fn is_prompt(latency: Duration, lowest: Duration) -> bool {
-    const JITTER: Duration = Duration::from_millis(20);
-    latency <= lowest + lowest / 2 + JITTER
-}
 
 /// How long to wait after `count` copies of a request that usually takes `latency`.
 pub(crate) fn delay(count: u32, latency: Duration) -> Duration {

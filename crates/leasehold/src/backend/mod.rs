@@ -66,6 +66,7 @@ pub mod health;
 pub(crate) mod hedge;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+pub(crate) mod latency;
 mod listing;
 pub mod memory;
 mod multi_attempt;

@@ -141,7 +141,7 @@ async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Res
     let send = || shared.backend.detach(CallContext::NORMAL, &renewal);
     let answer = shared.timeout(until, what, shared.retried(send));
     let answer = answer.await.map_err(|it| shared.error(it))?;
-    shared.latencies.heard(shared.clock.now());
+    shared.latency.heard(shared.clock.now());
     match answer {
         Renewed::Renewed(ttl) => Ok(ttl),
         Renewed::NotOurs => Err(lease_lost(&lease.name, Loss::Taken)),

@@ -40,7 +40,6 @@ mod demand;
 mod grace;
 mod host;
 mod in_runtime;
-mod latency;
 pub(crate) mod observer;
 mod progress;
 mod pump;

@@ -16,7 +16,6 @@ use super::{
     acquire::keys::Keys,
     admission::Admission,
     in_runtime::InRuntime,
-    latency::Latencies,
     progress::Progress,
     registry::Registry,
     release::{
@@ -28,9 +27,7 @@ use super::{
 use crate::{
     backend::{
         Attachment, Backend, BoxFuture, CallContext, ClientHandle, Events, Failure, Priority,
-        Session, Status,
-        common::warnings::Acknowledged,
-        hedge::{self, Latency},
+        Session, Status, common::warnings::Acknowledged, hedge, latency::Latency,
     },
     clock::Clock,
     error::Error,
@@ -80,7 +77,8 @@ pub(crate) struct Shared {
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) retry_budget: Arc<RetryBudget>,
-    pub(super) latencies: Latencies,
+    /// That of acquires and renewals.
+    pub(super) latency: Latency,
     pub(super) queue_warnings: Throttle,
     pub(super) outage_warnings: Throttle,
     /// Kept apart, because reads say little about the latency of writes.
@@ -131,11 +129,11 @@ impl Shared {
             ..
         } = attachment;
         let random = settings.random.clone();
-        let latencies = Latencies::default();
-        latencies.heard(clock.now());
+        let latency = Latency::default();
+        latency.heard(clock.now());
         let shared = Self {
             admission: Admission::new(clock.clone()),
-            retry_budget: Arc::new(RetryBudget::new(clock.clone())),
+            retry_budget: Arc::new(RetryBudget::new(clock.clone(), settings.call_timeout)),
             clock,
             keys: backend.capabilities().reuses_keys.then(Keys::default),
             backend: Box::new(InRuntime(backend)),
@@ -148,7 +146,7 @@ impl Shared {
             queued: QueuedReleases::default(),
             overdue: OverdueReleases::default(),
             schedule: Schedule::default(),
-            latencies,
+            latency,
             queue_warnings: Throttle::default(),
             outage_warnings: Throttle::default(),
             read_latency: Latency::default(),
@@ -208,7 +206,7 @@ impl Shared {
 
     /// How long a hedged request waits after so many copies.
     pub(super) fn repeat_delay(&self) -> impl Fn(u32) -> Duration {
-        |count| hedge::delay(count, self.latencies.last())
+        |count| hedge::delay(count, self.latency.latest())
     }
 
     /// Repeats a read while it is overdue, and once after an early failure. It measures its own
@@ -223,13 +221,14 @@ impl Shared {
             let sent = self.clock.now();
             // With a lifetime, the backend leaves the repeats to this layer.
             let found = send(cx.lasting(Duration::ZERO)).await?;
-            self.read_latency.record(self.clock.now() - sent);
-            self.latencies.heard(self.clock.now());
+            self.read_latency.record(sent, self.clock.now());
+            self.latency.heard(self.clock.now());
             Ok(found)
         };
         // Only slow reads may put the repeat beyond the timeout. A write can be slow on its own.
-        let latest = self.latencies.last().max(self.read_latency.last());
-        let latency = (self.read_latency.get()).max(latest.min(self.settings.call_timeout / 4));
+        let latest = self.latency.latest().max(self.read_latency.latest());
+        let latency =
+            (self.read_latency.smoothed()).max(latest.min(self.settings.call_timeout / 4));
         let repeat = || read(cx.repeated());
         let attempt = || {
             Box::pin(hedge::backed_up(
@@ -280,8 +279,8 @@ impl Shared {
         let spare = (deadline - now) / 2;
         let call_timeout = self.settings.call_timeout;
         // A read can take several round trips.
-        let expected = 4 * self.latencies.last();
-        if self.latencies.silence(now) < hedge::DELAY
+        let expected = 4 * self.latency.latest();
+        if now - self.latency.replied_at() < hedge::DELAY
             || spare < expected.max(hedge::DELAY)
             || !self.backend.capabilities().networked
         {
@@ -328,7 +327,7 @@ impl Shared {
     /// How long a caller waits for a clean-up that changes nothing for it: a second, or a few round
     /// trips of a slow store.
     pub(crate) fn cleanup_timeout(&self) -> Duration {
-        let round_trips = (4 * self.latencies.last()).min(self.settings.call_timeout);
+        let round_trips = (4 * self.latency.latest()).min(self.settings.call_timeout);
         round_trips.max(Duration::from_secs(1))
     }
 

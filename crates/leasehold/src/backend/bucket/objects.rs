@@ -90,7 +90,7 @@ impl Objects {
         let request = async {
             let gate = &self.dials.gate;
             // First, so that a delayed repeat does not keep the turn to retry a login.
-            gate.congestion.delay_repeat(cx).await;
+            gate.delay_repeat(cx).await;
             // Each request is a login. Only its provider sees the credentials.
             let attempt = activity.admit_login("bucket", async { None }).await?;
             let _slot = gate.slot(cx).await;

@@ -14,7 +14,11 @@ use std::{
 use leasehold_core::Instant;
 use tokio::sync::Notify;
 
-use crate::{backend::hedge, clock::Clock, sync::Mutex};
+use crate::{
+    backend::{hedge, latency::Latency},
+    clock::Clock,
+    sync::Mutex,
+};
 
 /// For how long the lower limit applies after a lost connection, or a failed or overdue dial.
 const CAUTION: Duration = Duration::from_secs(5);
@@ -47,7 +51,8 @@ struct State {
     /// Dials before this one are presumed dead, because it has passed them.
     last_success: u64,
     last_reply: Instant,
-    fastest: Option<Duration>,
+    /// That of the dials.
+    latency: Latency,
     cautious_until: Instant,
 }
 
@@ -67,7 +72,7 @@ impl DialLimiter {
             pending: BTreeMap::new(),
             last_success: 0,
             last_reply: Instant::ORIGIN,
-            fastest: None,
+            latency: Latency::default(),
             cautious_until: Instant::ORIGIN,
         };
         Arc::new(Self {
@@ -163,7 +168,7 @@ impl State {
     }
 
     fn overdue_after(&self) -> Duration {
-        hedge::delay(1, self.fastest.unwrap_or_default())
+        hedge::delay(1, self.latency.least())
     }
 }
 
@@ -171,12 +176,11 @@ impl DialPermit {
     pub(crate) fn succeed(self) {
         let (mut state, now) = (self.limiter.lock(), self.limiter.clock.now());
         state.last_success = state.last_success.max(self.id);
-        let took = now - state.pending.remove(&self.id).unwrap_or(now);
-        let fastest = state.fastest.map_or(took, |it| it.min(took));
-        state.fastest = Some(fastest);
-        if hedge::is_prompt(took, fastest) {
+        let begun = state.pending.remove(&self.id).unwrap_or(now);
+        state.latency.record(begun, now);
+        if state.latency.is_prompt() {
             state.cautious_until = now;
-        } else if took >= state.overdue_after() {
+        } else if now - begun >= state.overdue_after() {
             state.cautious_until = now.after(CAUTION);
         }
     }

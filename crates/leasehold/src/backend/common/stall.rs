@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use crate::{
-    backend::{Failure, hedge},
+    backend::{Failure, hedge, latency::Latency},
     clock::Clock,
 };
 
@@ -166,30 +166,26 @@ impl StallDetector {
 }
 
 /// How long a connection's recent silences were. The reply to an earlier request cuts a silence
-/// short, so a short one does not end a series of long ones. A single stall is no series.
+/// short, so a short one must not end a series of long ones.
 #[derive(Default)]
 struct Silences {
     last: Duration,
-    /// When the last long one ended, and a decaying maximum of its series without the first.
-    series: Option<(Instant, Duration)>,
+    long: Latency,
 }
 
 impl Silences {
     fn expected(&self, now: Instant) -> Duration {
-        self.last.max(self.series_at(now).unwrap_or_default())
+        match now - self.long.replied_at() < THRESHOLD * 4 {
+            true => self.last.max(self.long.smoothed()),
+            false => self.last,
+        }
     }
 
     fn record(&mut self, began: Instant, ended: Instant) {
         self.last = ended - began;
         if self.last >= THRESHOLD {
-            let longest = self.series_at(began).map(|it| self.last.max(it / 4 * 3));
-            self.series = Some((ended, longest.unwrap_or_default()));
+            self.long.record(began, ended);
         }
-    }
-
-    fn series_at(&self, now: Instant) -> Option<Duration> {
-        let (ended, longest) = self.series?;
-        (now - ended < THRESHOLD * 4).then_some(longest)
     }
 }
 

@@ -5,19 +5,20 @@
 //! would slow down a burst on a distant store, so it grows as TCP's slow start does: it doubles in
 //! each round trip while acquires wait and the latency is low or does not rise.
 
-use std::{pin::pin, sync::MutexGuard, time::Duration};
+use std::{ops::Range, pin::pin, sync::MutexGuard, time::Duration};
 
+use leasehold_core::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::{backend::hedge, clock::Clock, sync::Mutex};
+use crate::{
+    backend::{hedge, latency::Latency},
+    clock::Clock,
+    sync::Mutex,
+};
 
 /// The limit at the start of a burst, and the lowest. An acquire requests one or two leases. With
 /// 8, a busy client adapts slowly to a higher latency. With 32, three clients stop a small server.
 const INITIAL: usize = 16;
-
-/// A lower latency always raises the limit. Replies can be this uneven without any queue, and a queue
-/// of twice this length still causes no repeats.
-const HARMLESS: Duration = Duration::from_millis(400);
 
 /// After each such silence, one more acquire may pass. etcd drops requests when its leader changes,
 /// and those must not keep everybody waiting until they time out.
@@ -34,7 +35,7 @@ pub(super) struct LeaseLimit {
 struct Burst {
     /// How far the limit is above [`INITIAL`].
     extra: usize,
-    lowest_latency: Option<Duration>,
+    latency: Latency,
     /// How many permits have been returned or added, which tells a waiter that the queue moves.
     steps: u64,
 }
@@ -80,13 +81,12 @@ impl LeaseLimit {
 }
 
 impl Permit<'_> {
-    /// Raises or lowers the limit by one, given the `latency` of the requests if they succeeded.
-    pub(super) fn finish(mut self, latency: Option<Duration>) {
+    /// Raises or lowers the limit by one, given the `span` of the requests if they succeeded.
+    pub(super) fn finish(mut self, span: Option<Range<Instant>>) {
         let mut burst = self.limit.burst();
-        let is_prompt = latency.is_some_and(|latency| {
-            let lowest = burst.lowest_latency.map_or(latency, |it| it.min(latency));
-            burst.lowest_latency = Some(lowest);
-            latency <= HARMLESS || hedge::is_prompt(latency, lowest)
+        let is_prompt = span.is_some_and(|span| {
+            burst.latency.record(span.start, span.end);
+            burst.latency.latest() < hedge::SLOW || burst.latency.is_prompt()
         });
         if is_prompt {
             burst.extra += 1;
@@ -108,7 +108,7 @@ impl Drop for Permit<'_> {
         burst.steps += 1;
         burst.extra -= permits.forget_permits(burst.extra);
         if permits.available_permits() >= INITIAL {
-            burst.lowest_latency = None;
+            burst.latency.forget_least();
         }
     }
 }
@@ -143,7 +143,8 @@ mod tests {
                 let position = in_flight.fetch_add(1, Relaxed) + 1;
                 sleep(latency(position).unwrap_or(ROUND_TRIP)).await;
                 in_flight.fetch_sub(1, Relaxed);
-                permit.finish(latency(position));
+                permit
+                    .finish(latency(position).map(|it| Instant::ORIGIN..Instant::ORIGIN.after(it)));
                 position
             }
         };
@@ -158,7 +159,7 @@ mod tests {
         peak(&limit, 1, |_| Some(Duration::ZERO)).await;
         assert_eq!(peak(&limit, 16 + 32 + 64, |_| Some(ROUND_TRIP)).await, 64);
         peak(&limit, 1, |_| Some(Duration::ZERO)).await;
-        assert!(peak(&limit, 16 + 32 + 64, |_| Some(HARMLESS * 2)).await > 40);
+        assert!(peak(&limit, 16 + 32 + 64, |_| Some(hedge::SLOW * 2)).await > 40);
         // The next burst starts slowly, and failures raise no limit.
         assert_eq!(peak(&limit, 200, |_| None).await, 16);
     }
@@ -190,7 +191,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_limit_stays_low_if_requests_queue_in_the_store() {
         let limit = Arc::new(LeaseLimit::new());
-        let latency = |in_flight: u32| Some(HARMLESS * 3 / 5 * in_flight.max(16) / 16);
+        let latency = |in_flight: u32| Some(hedge::SLOW * 3 / 5 * in_flight.max(16) / 16);
         let peak = peak(&limit, 1000, latency).await;
         // The latency shows a queue at about 30, and the limit doubles once more before it does.
         assert!(peak < 80, "{peak}");

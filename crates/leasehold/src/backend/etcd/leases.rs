@@ -230,7 +230,7 @@ impl Leases {
             }
             let sent = clock.now();
             let pair = self.obtain(cx, store, clock, ttl, waiting).await;
-            permit.finish(pair.is_ok().then(|| clock.now() - sent));
+            permit.finish(pair.is_ok().then(|| sent..clock.now()));
             // An empty lease needs no withdrawal. A try still makes one, because it waits for that
             // before its only retry, and so outlasts an election.
             let pair = match waiting {

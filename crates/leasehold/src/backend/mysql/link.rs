@@ -171,7 +171,7 @@ impl Link {
         let _polling = self.polling.acquire().await;
         // A ping may come first.
         let clock = &self.config().clock;
-        let latency = self.pool.latency.get() * 3 / 2;
+        let latency = self.pool.gate.latency.smoothed() * 3 / 2;
         let poll = |cx| self.retrying(cx, Request::Poll(statement));
         hedge::backed_up(clock, latency, poll(first), || poll(repeat))
             .await
@@ -242,7 +242,7 @@ impl Link {
     ) -> Result<PooledConnection<'a>, Error> {
         let may_wait = !matches!(request, Request::Poll(_)) && !cx.is_repeat();
         if may_wait && self.polling.available_permits() == 0 && self.is_busy() {
-            let limit = (self.pool.latency.get() * 4).clamp(POLL_WAIT[0], POLL_WAIT[1]);
+            let limit = (self.pool.gate.latency.smoothed() * 4).clamp(POLL_WAIT[0], POLL_WAIT[1]);
             drop(Box::pin(self.config().clock.within(limit, self.polling.acquire())).await);
         }
         let writes = match request {
@@ -367,7 +367,7 @@ impl Link {
                 }
             }
             _ => {
-                let idle = (IDLE_TRANSACTION + self.pool.latency.get() * 2).as_secs();
+                let idle = (IDLE_TRANSACTION + self.pool.gate.latency.smoothed() * 2).as_secs();
                 let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
                 let script = format!("{guard}; {begin}; {}", writes.join("; "));
                 let results = pooled.run(script).await?;

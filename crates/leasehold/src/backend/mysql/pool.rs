@@ -27,7 +27,7 @@ use crate::{
     backend::{
         CallContext, Failure,
         common::{dials::DialPermit, gate::Gate, stall, text::one_line},
-        hedge::{self, Latency},
+        hedge,
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
@@ -57,7 +57,6 @@ const BLOCKED_AFTER: u64 = 2;
 #[derive(Debug)]
 pub(super) struct Pool {
     pub(super) config: Config,
-    pub(super) latency: Latency,
     /// The most recently used comes last.
     idle: Mutex<Vec<Idle>>,
     returned: Notify,
@@ -65,7 +64,7 @@ pub(super) struct Pool {
     sessions: Arc<()>,
     /// A refusal has been logged since the last successful login.
     has_warned: AtomicBool,
-    gate: Gate,
+    pub(super) gate: Gate,
     /// The requests that have room and no connection, first requests and repeats apart. The first of each gets
     /// the next connection that is returned, or the next login.
     queues: [Semaphore; 2],
@@ -111,7 +110,6 @@ impl Pool {
             gate: Gate::new(&config.clock, MOST, REPEATS, hedge::DELAY),
             config,
             idle: Mutex::default(),
-            latency: Latency::default(),
             returned: Notify::new(),
             sessions: Arc::default(),
             has_warned: AtomicBool::new(false),
@@ -221,7 +219,7 @@ impl Pool {
     }
 
     fn is_fresh(&self, idle: &Idle) -> bool {
-        self.config.clock.now() - idle.used < PING_AFTER.max(self.latency.last())
+        self.config.clock.now() - idle.used < PING_AFTER.max(self.gate.latency.latest())
     }
 
     fn put(&self, session: Session, by_repeat: bool) {
@@ -246,13 +244,13 @@ impl Pool {
         let limit = cx.timeout(self.config.call_timeout);
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
-            self.sleep(self.latency.overdue()).await;
+            self.sleep(self.gate.latency.overdue()).await;
             stall::replacement(clock, || async { self.open(cx).await.ok() }).await
         };
         let other = tokio::select! { biased;
             pong = ping => match pong {
                 Some(Ok(_)) => {
-                    self.latency.record(clock.now() - sent);
+                    self.gate.latency.record(sent, clock.now());
                     return Ok(idle.session);
                 }
                 _ => None,
@@ -295,7 +293,7 @@ impl Pool {
             if cx.is_urgent_repeat() {
                 // A connection that has just answered is alive. On a slow server it stays with the
                 // first requests, because a repeat is often cancelled, which closes it.
-                let is_usable = |it: &Idle| match self.gate.congestion.is_present() {
+                let is_usable = |it: &Idle| match self.gate.is_congested() {
                     true => it.by_repeat && self.is_fresh(it),
                     false => it.used >= begun,
                 };
@@ -362,12 +360,13 @@ impl Pool {
         let abandoned = async {
             caller.closed().await;
             if let Ok(_permit) = self.orphans.try_acquire() {
-                let limit = (self.latency.get() * ROUND_TRIPS).max(self.config.connect_timeout);
+                let limit =
+                    (self.gate.latency.smoothed() * ROUND_TRIPS).max(self.config.connect_timeout);
                 clock.sleep_until(begun.after(limit)).await;
             }
         };
         // The copy that loses is wasted, so only a pool without any connection repeats a login.
-        let latency = (!self.has_sessions()).then(|| self.latency.get());
+        let latency = (!self.has_sessions()).then(|| self.gate.latency.smoothed());
         let login = Session::open(&self.config, latency, &self.sessions);
         let opened = tokio::select! { biased;
             opened = catch_panic(login) => opened,
@@ -417,9 +416,7 @@ impl PooledConnection<'_> {
         let sent = config.clock.now();
         let answer = config.clock.within(limit, request).await;
         if let Some(Ok(_)) = answer {
-            let latency = config.clock.now() - sent;
-            self.pool.latency.record(latency);
-            self.pool.gate.record_reply(latency);
+            self.pool.gate.record_reply(sent);
         }
         let mut answer = answer.unwrap_or_else(|| Err(Error::timed_out()));
         if !answer.as_ref().is_err_and(|it| it.number.is_none()) {

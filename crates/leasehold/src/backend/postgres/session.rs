@@ -24,7 +24,8 @@ use crate::{
     backend::{
         Cause, ClientId, Demand, Failure,
         common::wire::is_grant,
-        hedge::{self, Latency},
+        hedge,
+        latency::Latency,
         register::{Listener, catch_panic},
     },
     task::spawn,
@@ -310,7 +311,7 @@ impl Session {
         };
         tokio::select! { biased;
             outcome = reply => {
-                self.latency.record(config.clock.now() - sent);
+                self.latency.record(sent, config.clock.now());
                 outcome
             }
             replacement = replacement => {
@@ -337,7 +338,7 @@ impl Session {
 
     fn advance_notify_probe(&mut self) {
         if let Some((channel, listener)) = self.listeners.first_key_value() {
-            let server = (self.server, self.latency.get());
+            let server = (self.server, self.latency.smoothed());
             self.notify_probe.advance(&self.config, server, channel);
             if matches!(self.notify_probe, NotifyProbe::Deaf) {
                 listener.hears_nothing();
@@ -427,7 +428,7 @@ impl Session {
                 .is_some_and(Listener::take_poll);
             self.notify_probe.count_transaction(is_polling);
         }
-        if self.latency.last() >= hedge::DELAY && !self.inbox.is_empty() {
+        if self.latency.latest() >= hedge::DELAY && !self.inbox.is_empty() {
             let clock = &self.config.clock;
             clock.sleep_until(clock.now().after(LINGER)).await;
         }

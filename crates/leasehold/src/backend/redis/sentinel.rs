@@ -18,7 +18,7 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Finding, Sent, common::stall, hedge},
+    backend::{Failure, Finding, Sent, common::stall, hedge, latency::Latency},
     clock::Clock,
     error::ErrorKind,
     task::{JoinSet, spawn},
@@ -88,7 +88,7 @@ impl Watch {
                 service: sentinels.service.clone(),
                 told: Arc::clone(&told),
                 line: Mutex::new(None),
-                latency: hedge::Latency::default(),
+                latency: Latency::default(),
             })
         };
         Some(Self {
@@ -274,7 +274,7 @@ struct Sentinel {
     service: String,
     told: Arc<Notify>,
     line: Mutex<Option<RawConnection>>,
-    latency: hedge::Latency,
+    latency: Latency,
 }
 
 impl Sentinel {
@@ -296,7 +296,9 @@ impl Sentinel {
             }
         });
         // The latency delays only the first backup, so that the end of an outage is noticed soon.
-        let latency = line.as_ref().map_or(Duration::ZERO, |_| self.latency.get());
+        let latency = line
+            .as_ref()
+            .map_or(Duration::ZERO, |_| self.latency.smoothed());
         let slack = stall::normal_silence(latency).saturating_sub(hedge::DELAY);
         let answer = async move {
             match clock.within(slack, &mut first).await {

@@ -115,8 +115,8 @@ impl<R: Register> Shared<R> {
                 true => self.register.open(cx, key).await?,
                 false => self.register.read(cx, key).await?,
             };
-            self.latency.record(self.clock.now() - sent);
-            self.read_latency.record(self.clock.now() - sent);
+            self.latency.record(sent, self.clock.now());
+            self.read_latency.record(sent, self.clock.now());
             Ok(found)
         };
         let first = Box::pin(read(cx));
@@ -129,9 +129,9 @@ impl<R: Register> Shared<R> {
             return first.await;
         }
         // A server that delays writes may still answer reads at once.
-        let latency = match self.read_latency.last() {
-            Duration::ZERO => self.latency.get(),
-            last => last.min(self.latency.get()),
+        let latency = match self.read_latency.latest() {
+            Duration::ZERO => self.latency.smoothed(),
+            last => last.min(self.latency.smoothed()),
         };
         hedge::backed_up(&self.clock, latency, first, || read(repeat)).await
     }
@@ -178,9 +178,9 @@ impl<R: Register> Shared<R> {
     pub(super) fn conditions(&self) -> Conditions {
         Conditions {
             now: self.clock.now(),
-            latency: self.latency.get(),
-            last_latency: self.latency.last(),
-            write_latency: self.write_latency.get().max(self.latency.get()),
+            latency: self.latency.smoothed(),
+            last_latency: self.latency.latest(),
+            write_latency: self.write_latency.smoothed().max(self.latency.smoothed()),
             waiters_poll: self.waiters_poll(),
             can_claim: self.properties.can_claim,
             can_edit: self.properties.can_edit,

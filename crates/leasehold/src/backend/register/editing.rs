@@ -86,7 +86,7 @@ impl<R: Register> Shared<R> {
             (encoded.next).set_token(FencingToken::new(edited.token).map_err(invalid)?);
         }
         if !round.is_repeat() {
-            self.write_latency.record(self.clock.now() - sent);
+            self.write_latency.record(sent, self.clock.now());
             (self.names).at(name, |it| it.swapped(&encoded.next, known, self.now()));
         }
         self.announce(&encoded);
@@ -108,7 +108,7 @@ impl<R: Register> Shared<R> {
         let edited = catch_panic(self.register.edit(cx, &key, &edit)).await??;
         // A register may refuse an edit without a request.
         if edited.found.is_some() {
-            self.latency.record(self.clock.now() - sent);
+            self.latency.record(sent, self.clock.now());
         }
         Ok(edited)
     }

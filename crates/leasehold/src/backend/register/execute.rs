@@ -153,7 +153,7 @@ impl<R: Register> Shared<R> {
                 Ok(Step::Done(draft.answers))
             }
             Claimed::Found(found) => {
-                self.latency.record(self.clock.now() - sent);
+                self.latency.record(sent, self.clock.now());
                 let known = self.parse(found)?;
                 Ok(self.names.at(name, |it| round.read(it, known)))
             }
@@ -196,8 +196,8 @@ impl<R: Register> Shared<R> {
         }
         let written = written?;
         if let (Written::Done(versions), _) = &written {
-            self.latency.record(self.clock.now() - sent);
-            self.write_latency.record(self.clock.now() - sent);
+            self.latency.record(sent, self.clock.now());
+            self.write_latency.record(sent, self.clock.now());
             for (Encoded { name, next, .. }, version) in drafts.iter().zip(versions) {
                 let forget = self.properties.can_forget_holds && self.only_own_holds(&next.entry);
                 (self.names).at(name, |it| it.wrote(next, version.clone(), forget));

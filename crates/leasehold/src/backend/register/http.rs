@@ -134,7 +134,7 @@ impl Checkout<'_> {
         if let (Some(sent), Some(request)) = (self.unanswered_since.take(), &self.request) {
             let gate = &request.dials.gate;
             match outcome {
-                Ok(_) => gate.record_reply(self.pools.clock.now() - sent),
+                Ok(_) => gate.record_reply(sent),
                 Err(_) => gate.dial_limiter.report_loss(),
             }
         }

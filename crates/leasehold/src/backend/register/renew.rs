@@ -67,7 +67,7 @@ impl<R: Register> Shared<R> {
 
     /// The silence after which a name is late. It may need a write, a read and a write.
     fn silence_limit(&self, ttl: Duration) -> Duration {
-        let round_trips = 3 * self.latency.last();
+        let round_trips = 3 * self.latency.latest();
         round_trips.max(hedge::DELAY / 2).min(ttl / 8)
     }
 }

@@ -31,7 +31,7 @@ use crate::{
             activity::Activity, clients::Clients, listeners::Listeners, releases::Releases,
             setters::setters,
         },
-        hedge::Latency,
+        latency::Latency,
     },
     clock::Clock,
     random::Random,

@@ -78,7 +78,7 @@ impl<R: Register> Shared<R> {
 
     async fn serve(self: Arc<Self>, name: Name) {
         // A round can take a write, a read and another write.
-        let overdue_at = || self.clock.now().after(3 * self.latency.get());
+        let overdue_at = || self.clock.now().after(3 * self.latency.smoothed());
         loop {
             let permit = self.admit(&name).await;
             let Some(job) = self.names.next_job(&name, overdue_at()) else {
@@ -132,7 +132,7 @@ impl<R: Register> Shared<R> {
             };
             // The store answers, so a repeat would only compete with the retry. On PostgreSQL they
             // would take turns on one connection, and both lose to every other process.
-            let overdue_at = until.after(4 * self.latency.get());
+            let overdue_at = until.after(4 * self.latency.smoothed());
             self.names.postpone_repeats(name, overdue_at);
             let before_pause = self.conditions();
             self.clock.sleep_until(until).await;

@@ -18,7 +18,7 @@ use leasehold_core::{
 use super::{Acquiring, AttemptKind};
 use crate::{
     backend::{CallContext, Failure, hedge},
-    driver::admission::{FEW_CALLS, Permit, Sample},
+    driver::admission::{self, FEW_CALLS, Permit, Sample},
 };
 
 /// The timing of an attempt, which is fixed before its request is sent.
@@ -162,12 +162,12 @@ impl<'a> Acquiring<'a> {
         // calls cannot fill the window, so they skip that timer, which costs tokio a system call.
         let mut wake = timing.timeout;
         if shared.pending.left() > FEW_CALLS {
-            let threshold = shared.admission.threshold(self.spec.ttl);
+            let threshold = admission::threshold(&shared.latency, self.spec.ttl);
             wake = wake.min(timing.sent.after(threshold));
         }
         // A push saves a waiter the rest of the round trip. On a slow store, though, the pushed
         // hand-off may have expired by now, whereas the reply brings a grant with a full TTL.
-        let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
+        let takes_push = request.wait.is_some() && shared.latency.latest() < hedge::DELAY;
         let mut call = shared.backend.acquire(CallContext::NORMAL, request);
         loop {
             tokio::select! { biased;
@@ -179,7 +179,7 @@ impl<'a> Acquiring<'a> {
                         return Outcome::TimedOut(shared.backend.explain_timeout(&request.name));
                     }
                     if permit.is_some() {
-                        shared.admission.excuse(permit, timing.sent);
+                        shared.admission.excuse(permit, wake - timing.sent);
                     }
                     wake = timing.timeout;
                 }

@@ -1,36 +1,37 @@
 //! Backpressure on acquisitions: they wait here rather than in front of renewals.
 //!
-//! An attempt is sent when no renewal waits in the backlog (`renew/backlog.rs`), and when the [`Limit`]
-//! on attempts in flight has room. A call whose wait ends before that is shed.
+//! An attempt is sent when no renewal waits in the backlog (`renew/backlog.rs`), and when the [`Window`]
+//! of attempts in flight has room. A call whose wait ends before that is shed.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{Arc, MutexGuard},
+    time::Duration,
+};
 
-use leasehold_core::{Instant, Name, Released, Ttl};
+use leasehold_core::{Instant, Name, Ttl};
 use tokio::sync::oneshot;
 
-pub(super) use self::rtt::Load;
 use self::{
-    limit::Limit,
-    log::Locked,
     queue::{Queue, Ticket},
+    window::{Diagnosis, Window},
 };
 use super::{
     Driver,
     progress::{InFlightGuard, Progress},
-    release::retry_budget::Answer,
-    shared::Shared,
 };
-use crate::{backend::Failure, clock::Clock, sync::Mutex};
+use crate::{
+    backend::{Failure, hedge, latency::Latency},
+    clock::Clock,
+    sync::Mutex,
+};
 
-mod limit;
-mod log;
 mod probe;
 mod queue;
-mod rtt;
-mod timeouts;
+mod window;
 
-/// The bounds within which latency moves a window, in requests.
-pub(super) const BASE_WINDOW: usize = 64;
+/// The sizes of the windows of attempts and of renewals, in requests.
+pub(super) const INITIAL_WINDOW: usize = 64;
 pub(super) const MAX_WINDOW: usize = 4096;
 
 /// How long the store has to answer the first request, however short the wait: until then nobody
@@ -51,7 +52,7 @@ pub(super) struct Admission {
 
 #[derive(Debug, Default)]
 struct State {
-    limit: Limit,
+    window: Window,
     /// Each is sent the number of attempts in flight when it is admitted.
     waiting: Queue<oneshot::Sender<usize>>,
 }
@@ -69,43 +70,26 @@ pub(super) struct Permit<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     sent: Instant,
-    took: Duration,
+    ended: Instant,
     ttl: Ttl,
-    /// Its timeout.
-    allowed: Duration,
-    /// The timeout that it would have had at the start of its call.
+    /// The timeout that it would have had at the start of its call. It can have had less.
     budget: Duration,
+    /// If it has failed, whether that counts as a timeout.
+    is_timeout: bool,
 }
 
 impl Sample {
     /// It was `allowed` the time from its request to its timeout.
     pub(super) fn new(allowed: Range<Instant>, ended: Instant, budget: Duration, ttl: Ttl) -> Self {
+        let budget = budget.min(ttl.get());
         Self {
             sent: allowed.start,
-            took: ended - allowed.start,
+            ended,
             ttl,
-            allowed: allowed.end - allowed.start,
-            budget: budget.min(ttl.get()),
+            budget,
+            // Some stores time out sooner than the driver. A quick failure says nothing about the load.
+            is_timeout: ended >= allowed.end.min(allowed.start.after(budget / 4)),
         }
-    }
-
-    /// Some stores time out sooner than the driver. A quick failure says nothing about the load.
-    fn is_timeout(&self) -> bool {
-        self.took >= self.allowed.min(self.budget / 4)
-    }
-
-    /// Whether it had so little of its timeout left that the store is not to blame if it timed out.
-    fn was_sent_late(&self) -> bool {
-        self.allowed < self.budget / 4 * 3
-    }
-
-    /// A `span` as a fraction of the timeout.
-    fn fraction(&self, span: Duration) -> f64 {
-        span.div_duration_f64(self.budget)
-    }
-
-    fn ended(&self) -> Instant {
-        self.sent.after(self.took)
     }
 }
 
@@ -156,37 +140,29 @@ impl Admission {
         InFlightGuard::new(&self.pauses)
     }
 
-    /// The latency above which an attempt is slow.
-    pub(super) fn threshold(&self, ttl: Ttl) -> Duration {
-        self.state().limit.rtt.threshold(ttl)
-    }
-
-    /// Takes the `permit` of a slow attempt if it hangs, so that it starves no other shard.
-    pub(super) fn excuse(&self, permit: &mut Option<Permit<'_>>, sent: Instant) {
-        if self.state().limit.excuse(sent) {
+    /// Takes the `permit` of an attempt that has been unanswered for `took`, if it hangs.
+    pub(super) fn excuse(&self, permit: &mut Option<Permit<'_>>, took: Duration) {
+        if self.state().window.excuse(took) {
             *permit = None;
         }
     }
 
-    pub(super) fn slow_renewal(&self, took: Duration, ttl: Ttl) {
-        self.state().limit.slow_renewal(took, ttl);
-    }
-
-    /// Returns the load that a batch of renewals has met, which has failed entirely or `partly`.
-    pub(super) fn renewal_failed(&self, span: Range<Instant>, ttl: Ttl, partly: bool) -> Load {
-        self.state().limit.renewal_failed(span, ttl, partly)
+    /// Notes that the store has renewed a lock with this `ttl`.
+    pub(super) fn renews(&self, ttl: Ttl, now: Instant) {
+        self.state().window.lease_answered(ttl, now);
     }
 
     fn try_admit(&self) -> Option<Permit<'_>> {
-        let State { limit, waiting } = &mut *self.state();
-        if !self.pauses.is_idle() || !limit.has_room(waiting.len() + 1) {
+        let State { window, waiting } = &mut *self.state();
+        window.resume(|| self.clock.now());
+        if !self.pauses.is_idle() || !window.has_room(waiting.len() + 1) {
             return None;
         }
-        limit.in_flight += 1;
+        window.in_flight += 1;
         Some(Permit {
             admission: self,
             ticket: None,
-            concurrent: limit.in_flight,
+            concurrent: window.in_flight,
         })
     }
 
@@ -194,19 +170,20 @@ impl Admission {
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state);
-        let State { limit, waiting } = &mut *state;
+        let State { window, waiting } = &mut *state;
         if waiting.len() == 0 {
             return result;
         }
-        let now = self.clock.now();
-        limit.crowded(now);
-        let cutoff = limit.needed().map_or(Instant::ORIGIN, |it| now.after(it));
+        // In a standing FIFO queue, every attempt would be sent too late. So a call that has too
+        // little time left yields, unless the time that every attempt gets is enough.
+        let needed = Some(window.time_needed()).filter(|it| *it > FIRST_ANSWER);
+        let cutoff = needed.map_or(Instant::ORIGIN, |it| self.clock.now().after(it));
         let mut admitted = Vec::new();
-        while limit.has_room(waiting.len())
+        while window.has_room(waiting.len())
             && let Some(call) = waiting.pop(cutoff)
         {
-            limit.in_flight += 1;
-            admitted.push((call, limit.in_flight));
+            window.in_flight += 1;
+            admitted.push((call, window.in_flight));
         }
         // Waking runs code of the waiter's executor.
         drop(state);
@@ -216,44 +193,16 @@ impl Admission {
         result
     }
 
-    fn state(&self) -> Locked<'_> {
-        Locked::new(self.state.lock())
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 
-impl Shared {
-    /// Learns from a batch of renewals that was answered, and returns the load that it has met.
-    pub(super) fn renewal_answered(&self, span: Range<Instant>, ttl: Ttl) -> Load {
-        self.latencies.answered(span.start, span.end);
-        self.replied(&span);
-        self.admission.state().limit.classify(span, ttl)
-    }
-
-    /// Learns from the reply to one copy of a release.
-    pub(super) fn release_answered(
-        &self,
-        span: Range<Instant>,
-        released: Released,
-        is_retry: bool,
-    ) {
-        let took = span.end - span.start;
-        let fastest = self.retry_budget.fastest(took);
-        if took <= rtt::NEGLIGIBLE && self.retry_budget.is_full() {
-            return;
-        }
-        self.retry_budget.earn(&Answer {
-            released,
-            is_retry,
-            took,
-            is_prompt: self.replied(&span) || rtt::is_like_fastest(took, fastest),
-        });
-    }
-
-    /// Learns from a request other than an attempt, and says whether it met no queue.
-    fn replied(&self, span: &Range<Instant>) -> bool {
-        let took = (span.end - span.start).min(self.settings.call_timeout);
-        self.admission.state().limit.replied(took, span.end)
-    }
+/// The `latency` above which a request for a lock with this `ttl` has met a long queue, or hangs.
+pub(super) fn threshold(latency: &Latency, ttl: Ttl) -> Duration {
+    // A renewal is overdue after a quarter of the TTL, so the distance to the store counts only in part.
+    let delay = (ttl.get() / 16).min(hedge::SLOW);
+    latency.least().min(delay * 2) + delay
 }
 
 impl Driver {
@@ -265,22 +214,19 @@ impl Driver {
         sample: &Sample,
         is_answered: bool,
     ) {
-        let Shared {
-            admission,
-            latencies,
-            ..
-        } = &*self.shared;
+        let admission = &self.shared.admission;
         if is_answered {
-            latencies.answered(sample.sent, sample.ended());
-            let concurrent = permit.as_ref().map(|it| it.concurrent);
-            admission.update(|it| it.limit.answered(sample, concurrent));
-        } else if sample.is_timeout() {
-            let is_silent = admission.update(|it| {
-                it.limit.timed_out(sample, name);
-                it.limit.rtt.is_silent_since(sample.sent)
-            });
-            if is_silent && self.shared.pending.left() > FEW_CALLS {
-                probe::start(self, name, sample.budget);
+            self.shared.latency.record(sample.sent, sample.ended);
+            let concurrent = permit.as_ref().map_or(INITIAL_WINDOW, |it| it.concurrent);
+            admission.update(|it| it.window.answered(sample, concurrent));
+        } else if sample.is_timeout {
+            match admission.update(|it| it.window.timed_out(sample, name)) {
+                Diagnosis::Nothing => {}
+                Diagnosis::Silence => probe::start(self, name, sample.budget),
+                Diagnosis::Overload => tracing::debug!(
+                    target: "leasehold",
+                    "attempts time out although the store answers, so the client sends fewer"
+                ),
             }
         }
     }
@@ -290,7 +236,7 @@ impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.admission.update(|state| {
             let queued = self.ticket.and_then(|it| state.waiting.remove(it));
-            state.limit.in_flight -= usize::from(queued.is_none());
+            state.window.in_flight -= usize::from(queued.is_none());
             queued
         });
     }

@@ -29,10 +29,9 @@ pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
             let read = shared.backend.inspect(cx, &name);
             if let Some(Ok(_)) = clock.within(TIMEOUT, read).await {
                 let now = clock.now();
-                shared.replied(&(sent..now));
                 shared
                     .admission
-                    .update(|it| it.limit.probed(sent..now, budget));
+                    .update(|it| it.window.probed(sent, now, budget));
             }
             clock.sleep_until(sent.after(hedge::DELAY)).await;
         };

@@ -353,7 +353,7 @@ impl<'a> Attempts<'a> {
         let answer = release.await;
         let now = shared.clock.now();
         if let Ok(released) = answer {
-            shared.release_answered(sent..now, released, is_retry);
+            shared.retry_budget.earn(sent..now, released, is_retry);
         }
         let Inner {
             copies,

@@ -7,9 +7,10 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
+    ops::Range,
     sync::{
         MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -17,7 +18,12 @@ use std::{
 use leasehold_core::{Instant, Released};
 use tokio::sync::{Notify, oneshot};
 
-use crate::{clock::Clock, driver::shutdown::exit, sync::Mutex};
+use crate::{
+    backend::{hedge, latency::Latency},
+    clock::Clock,
+    driver::shutdown::exit,
+    sync::Mutex,
+};
 
 /// The time that refills one token.
 const TOKEN: Duration = Duration::from_secs(1);
@@ -26,18 +32,8 @@ const CAPACITY: u32 = 12;
 /// How often a release that is not in the backlog is served from an empty bucket.
 const RECENT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An answer after this long earns one token, and a faster one more, up to [`MAX_EARNED`].
-const EARNING_LATENCY: Duration = Duration::from_millis(500);
+/// A retry that frees a lock earns one token if its reply is slow, and up to so many if it is fast.
 const MAX_EARNED: f64 = 8.0;
-
-/// The store's answer to one copy of a release.
-pub(in crate::driver) struct Answer {
-    pub(in crate::driver) released: Released,
-    pub(in crate::driver) is_retry: bool,
-    pub(in crate::driver) took: Duration,
-    /// It met no queue.
-    pub(in crate::driver) is_prompt: bool,
-}
 
 /// The lowest goes first, and the newest among equals, so that stuck names delay no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,8 +52,9 @@ pub(in crate::driver) struct RetryBudget {
     state: Mutex<State>,
     /// The bucket was full when it last changed.
     is_full: AtomicBool,
-    /// The latency of the fastest release, in microseconds.
-    fastest: AtomicU64,
+    call_timeout: Duration,
+    /// That of the releases since the bucket was last full.
+    latency: Latency,
     changed: Notify,
 }
 
@@ -85,7 +82,7 @@ impl State {
 }
 
 impl RetryBudget {
-    pub(in crate::driver) fn new(clock: Clock) -> Self {
+    pub(in crate::driver) fn new(clock: Clock, call_timeout: Duration) -> Self {
         Self {
             clock,
             state: Mutex::new(State {
@@ -96,7 +93,8 @@ impl RetryBudget {
                 waiting: BTreeMap::new(),
             }),
             is_full: AtomicBool::new(true),
-            fastest: AtomicU64::new(u64::MAX),
+            call_timeout,
+            latency: Latency::default(),
             changed: Notify::new(),
         }
     }
@@ -115,30 +113,27 @@ impl RetryBudget {
         let _ = turn.await;
     }
 
-    /// Records how long a release `took`, and returns the fastest one so far. It takes no lock.
-    pub(in crate::driver) fn fastest(&self, took: Duration) -> Duration {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        Duration::from_micros(self.fastest.fetch_min(micros, Relaxed)).min(took)
-    }
-
-    /// Whether an answer has nothing to earn. It takes no lock.
-    pub(in crate::driver) fn is_full(&self) -> bool {
-        self.is_full.load(Relaxed)
-    }
-
+    /// Learns from the reply to one copy of a release, which took this `span`.
+    ///
     /// A retry gets its token back with what it earns. A full store has performed most unconfirmed
     /// releases, so there a retry that finds nothing gets neither, and yields to new calls.
-    pub(in crate::driver) fn earn(&self, answer: &Answer) {
-        let earned = if answer.is_retry && answer.released != Released::NotOurs {
-            EARNING_LATENCY
-                .div_duration_f64(answer.took)
-                .min(MAX_EARNED)
-        } else if answer.is_prompt {
+    pub(in crate::driver) fn earn(&self, span: Range<Instant>, released: Released, is_retry: bool) {
+        if self.is_full.load(Relaxed) {
+            return;
+        }
+        let took = span.end - span.start;
+        self.latency.record(span.start, span.end);
+        // The store has room at the latency that the window of attempts aims for, or near its own.
+        let own = self.latency.least().min(self.call_timeout / 2);
+        let has_room = took <= (self.call_timeout / 4).max(own * 2);
+        let earned = if is_retry && released != Released::NotOurs {
+            hedge::SLOW.div_duration_f64(took).min(MAX_EARNED)
+        } else if has_room {
             1.0
         } else {
             return;
         };
-        self.add(earned + f64::from(answer.is_retry));
+        self.add(earned + f64::from(is_retry));
     }
 
     /// Lets every retry go `until` then. A shutdown or an exit is too brief for a ramp-up.
@@ -188,7 +183,9 @@ impl RetryBudget {
             served.extend(state.waiting.pop_first());
         }
         let next = state.next_token();
-        self.is_full.store(state.full_at <= now, Relaxed);
+        if self.is_full.swap(state.full_at <= now, Relaxed) {
+            self.latency.forget_least();
+        }
         // Waking runs code of the waiter's executor.
         drop(state);
         for (_, waiter) in served {

@@ -4,13 +4,14 @@
 //! Here they only stretch the renewal interval. New acquisitions are paused meanwhile, so a client
 //! stops growing at about half of what it could keep.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use leasehold_core::{Instant, Renewal};
+use leasehold_core::{Instant, Renewal, Ttl};
 
 use crate::{
+    backend::latency::Latency,
     driver::{
-        admission::{Admission, BASE_WINDOW, Load, MAX_WINDOW},
+        admission::{self, Admission, INITIAL_WINDOW, MAX_WINDOW},
         progress::InFlightGuard,
         state::LockState,
     },
@@ -37,6 +38,8 @@ pub(super) struct Backlog {
 struct Window {
     size: usize,
     in_flight: usize,
+    /// A renewal that was sent before this and fails is the retry of a shard that is down.
+    excused_until: Instant,
 }
 
 impl Default for Window {
@@ -44,6 +47,7 @@ impl Default for Window {
         Self {
             size: MAX_WINDOW / 4,
             in_flight: 0,
+            excused_until: Instant::ORIGIN,
         }
     }
 }
@@ -85,6 +89,14 @@ impl Backlog {
     }
 }
 
+/// How many renewals of a batch the store has answered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answered {
+    None,
+    Some,
+    All,
+}
+
 /// The share of one batch in the window.
 pub(super) struct InFlight {
     window: Arc<Mutex<Window>>,
@@ -92,16 +104,36 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// Adapts the window to how long the batch took, whether it was answered or not.
-    pub(super) fn finish(self, latency: Load) {
+    /// Adapts the window to the `span` that the batch took, whose leases have this `ttl`.
+    pub(super) fn finish(
+        self,
+        answered: Answered,
+        span: Range<Instant>,
+        ttl: Ttl,
+        latency: &Latency,
+    ) {
+        let (took, threshold) = (span.end - span.start, admission::threshold(latency, ttl));
+        let is_prompt = |took| took <= (latency.least().min(threshold) + threshold) / 2;
         let mut window = self.window.lock();
-        let Window { size, in_flight } = *window;
-        let size = match latency {
-            Load::Low if in_flight >= size => size + self.count,
-            Load::High => size.min(in_flight).saturating_sub(self.count.div_ceil(2)),
-            _ => size,
+        if answered == Answered::Some {
+            // The failed renewals are retried, in batches of their own, until they expire.
+            window.excused_until = span.end.after(ttl.get());
+        }
+        // A dead shard must not shrink the window of the healthy ones.
+        let is_overtaken = latency.replied_at() > span.start && is_prompt(latency.latest());
+        let hangs =
+            answered != Answered::All && (is_overtaken || span.start < window.excused_until);
+        let Window {
+            size, in_flight, ..
+        } = *window;
+        let size = if is_prompt(took) && in_flight >= size {
+            size + self.count
+        } else if took > threshold && !hangs {
+            size.min(in_flight).saturating_sub(self.count.div_ceil(2))
+        } else {
+            size
         };
-        window.size = size.clamp(BASE_WINDOW, MAX_WINDOW);
+        window.size = size.clamp(INITIAL_WINDOW, MAX_WINDOW);
     }
 }
 

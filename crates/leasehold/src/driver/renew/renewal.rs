@@ -25,10 +25,10 @@ use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-use super::backlog::{Due, InFlight};
+use super::backlog::{Answered, Due, InFlight};
 use crate::{
     backend::{BoxFuture, CallContext, Failure, Priority, Replies, hedge, replies::Part},
-    driver::{admission::Load, progress::InFlightGuard, shared::Shared, state::LockState},
+    driver::{progress::InFlightGuard, shared::Shared, state::LockState},
     sync::Mutex,
     task::JoinSet,
 };
@@ -86,10 +86,8 @@ impl<'a> Round<'a> {
     /// Waits for the store's answers for as long as a lease lacks one and is held. Returns the leases
     /// that the store has refused.
     async fn run(&self) -> Vec<Due> {
-        let shared = self.shared;
         let clock = &self.shared.clock;
         let begun = clock.now();
-        let ttl = self.batch[0].held.ttl();
         let has_failed = &AtomicBool::new(false);
         let delay = self.delay(has_failed);
         let overdue = begun.after(self.limit().max(delay(1)));
@@ -110,19 +108,13 @@ impl<'a> Round<'a> {
             ended = &mut ended => ended,
             () = clock.sleep_until(overdue) => {
                 // So that a silent shard cannot fill the window.
-                let load = (shared.admission).renewal_failed(begun..overdue, ttl, false);
-                self.leave_window(begun, load);
+                self.leave_window(begun, Answered::None);
                 self.warn(&Failure::no_answer("the renewal is overdue"));
                 ended.await
             }
         };
         if let Err(last) = ended {
-            self.leave_window(
-                begun,
-                shared
-                    .admission
-                    .renewal_failed(begun..clock.now(), ttl, false),
-            );
+            self.leave_window(begun, Answered::None);
             let open = self.open.lock().clone();
             for (at, failure) in open {
                 self.finish(at, begun, &Err(failure.unwrap_or_else(|| last.clone())));
@@ -206,13 +198,12 @@ impl<'a> Round<'a> {
     ) {
         let shared = self.shared;
         let answers = &replies.answers;
-        let now = self.shared.clock.now();
-        let ttl = self.batch[0].held.ttl();
         let count = answers.iter().flatten().count();
         if count == answers.len() {
-            self.leave_window(sent, shared.renewal_answered(sent..now, ttl));
+            shared.latency.record(sent, shared.clock.now());
+            self.leave_window(sent, Answered::All);
         } else if count > 0 {
-            self.leave_window(sent, shared.admission.renewal_failed(sent..now, ttl, true));
+            self.leave_window(sent, Answered::Some);
         }
         let late = BTreeSet::from_iter(replies.late.iter().flat_map(|it| &it.0));
         // A lease that no request is left for must not wait for the late ones.
@@ -270,17 +261,17 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn leave_window(&self, sent: Instant, latency: Load) {
-        let in_flight = self.in_flight.lock().take();
-        if let Some(in_flight) = in_flight {
-            in_flight.finish(latency);
-            self.shared.schedule.sooner.notify_one();
+    fn leave_window(&self, sent: Instant, answered: Answered) {
+        let Some(in_flight) = self.in_flight.lock().take() else {
+            return;
+        };
+        let shared = self.shared;
+        let (now, ttl) = (shared.clock.now(), self.batch[0].held.ttl());
+        in_flight.finish(answered, sent..now, ttl, &shared.latency);
+        if answered != Answered::None {
+            shared.admission.renews(ttl, now);
         }
-        if latency == Load::High {
-            let took = self.shared.clock.now() - sent;
-            let ttl = self.batch[0].held.ttl();
-            self.shared.admission.slow_renewal(took, ttl);
-        }
+        shared.schedule.sooner.notify_one();
     }
 
     /// How long to wait for a reply after so many requests. A repeat that `has_failed` has left no
@@ -301,7 +292,7 @@ impl<'a> Round<'a> {
             let factor = 1 << count.min(16);
             let backoff = longest.min(hedge::DELAY * factor / 2).max(SHORTEST_DELAY);
             // A store that is known to be slow gets no more load, while time remains for a repeat.
-            backoff.max((2 * shared.latencies.last()).min(left / factor))
+            backoff.max((2 * shared.latency.latest()).min(left / factor))
         }
     }
 

@@ -79,7 +79,7 @@ impl Router {
     fn normal_silence(&self, cx: &CallContext) -> Duration {
         let ttl = cx.shortest_ttl().unwrap_or(Duration::MAX);
         let spare = (self.config.call_timeout / 2).min(ttl / 8);
-        spare.min(stall::normal_silence(self.latency.get()))
+        spare.min(stall::normal_silence(self.latency.smoothed()))
     }
 
     /// Runs beside a call, and never returns. If that is a renewal and takes a quarter of the TTL,
@@ -208,8 +208,12 @@ mod tests {
     #[tokio::test]
     async fn after_a_stall_each_request_still_has_time_for_a_probe() {
         let router = Router::new(&Config::from_url("etcd://unused.invalid").unwrap(), 0).unwrap();
-        router.latency.record(Duration::from_secs(60));
-        router.latency.record(Duration::from_secs(60));
+        let sent = leasehold_core::Instant::ORIGIN;
+        (0..2).for_each(|_| {
+            router
+                .latency
+                .record(sent, sent.after(Duration::from_secs(60)))
+        });
         assert_eq!(
             router.normal_silence(CallContext::NORMAL),
             router.config.call_timeout / 2

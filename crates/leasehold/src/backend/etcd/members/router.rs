@@ -26,7 +26,7 @@ use crate::{
             retry::Outcome,
             rpc,
         },
-        hedge::Latency,
+        latency::Latency,
     },
     clock::Clock,
     sync::Mutex,

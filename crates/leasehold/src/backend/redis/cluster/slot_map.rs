@@ -23,6 +23,7 @@ use crate::{
         CallContext, Event, Failure,
         common::stall,
         hedge,
+        latency::Latency,
         redis::{
             config::Config,
             connection::{ConnectionManager, Fault},
@@ -79,7 +80,7 @@ pub(super) struct SlotMap {
     is_stale: AtomicBool,
     /// Why the last poll failed, if it did.
     polled: watch::Sender<Option<Failure>>,
-    latency: hedge::Latency,
+    latency: Latency,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +103,7 @@ impl SlotMap {
             doubted: Notify::new(),
             is_stale: AtomicBool::new(false),
             polled: watch::Sender::new(None),
-            latency: hedge::Latency::default(),
+            latency: Latency::default(),
         };
         let view = this.ask_seeds().await?;
         this.take_in(view);
@@ -346,7 +347,7 @@ impl SlotMap {
         };
         let view = hedge::staggered(
             clock,
-            hedge::DELAY.max(stall::normal_silence(self.latency.get())),
+            hedge::DELAY.max(stall::normal_silence(self.latency.smoothed())),
             connections.len() + addresses.len(),
             ask,
         )

@@ -86,7 +86,7 @@ impl Request {
 
     /// Whether its lack of a reply suggests that connections are dead.
     pub(super) fn suggests_stall(&self) -> bool {
-        !self.is_queued.load(Relaxed) && !self.dials.gate.congestion.is_present()
+        !self.is_queued.load(Relaxed) && !self.dials.gate.is_congested()
     }
 
     /// Runs `dial` when it is allowed. Once the request has ended, it no longer begins, and has the
