@@ -139,10 +139,9 @@ impl MultiLock {
         let Terms { client, request } = &self.terms;
         let asks = request.asks(Some(client.defaults()))?;
         let shared = &client.driver().shared;
-        shared.await_own_releases(&asks).await;
-        let overdue = shared.overdue_releases(&asks);
+        let obstacles = shared.obstacles(&asks);
         let mut taken = take_at_once(client, &asks).await;
-        if matches!(taken, Ok(Err(_))) && shared.expedite(overdue, None).await {
+        if matches!(taken, Ok(Err(_))) && shared.expedite(obstacles, None).await {
             taken = take_at_once(client, &asks).await;
         }
         match taken {

@@ -18,9 +18,7 @@ use super::{
     in_runtime::InRuntime,
     progress::Progress,
     registry::Registry,
-    release::{
-        overdue::OverdueReleases, queued::QueuedReleases, reaper::Job, retry_budget::RetryBudget,
-    },
+    release::{pending::PendingReleases, reaper::Job, retry_budget::RetryBudget},
     renew::schedule::Schedule,
     telemetry::{meter::Meter, throttle::Throttle},
 };
@@ -72,8 +70,7 @@ pub(crate) struct Shared {
     /// How the store sees this client.
     pub(crate) client: ClientHandle,
     pub(super) registry: Registry,
-    pub(super) queued: QueuedReleases,
-    pub(super) overdue: OverdueReleases,
+    pub(super) releases: PendingReleases,
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) retry_budget: Arc<RetryBudget>,
@@ -143,8 +140,7 @@ impl Shared {
             settings,
             client,
             registry: Registry::default(),
-            queued: QueuedReleases::default(),
-            overdue: OverdueReleases::default(),
+            releases: PendingReleases::default(),
             schedule: Schedule::default(),
             latency,
             queue_warnings: Throttle::default(),

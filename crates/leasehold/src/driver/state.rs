@@ -1,7 +1,7 @@
 //! One owner's [`Lifecycle`], shared by its caller and the client's background tasks.
 
 use std::{
-    fmt,
+    fmt, mem,
     sync::{
         Arc, MutexGuard,
         atomic::{AtomicU64, Ordering},
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::{
     caller::Caller,
     progress::InFlightGuard,
-    release::{queued::Key, reaper::Job},
+    release::{pending::Expedited, reaper::Job},
     shared::Shared,
     shutdown::{drain::is_in_use, orphan::Origin},
     signals::Signals,
@@ -41,6 +41,7 @@ pub(crate) struct LockState {
     pub(super) changed: Notify,
 }
 
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(crate) struct Inner {
     pub(crate) lifecycle: Lifecycle,
     pub(super) signals: Signals,
@@ -61,8 +62,9 @@ pub(crate) struct Inner {
     pub(super) release_attempts: u64,
     pub(super) copies: Copies,
     pub(super) copies_sent: u64,
-    /// The number of the one copy that waits for neither the backoff nor the retry budget.
-    pub(super) expedited_copy: Option<u64>,
+    /// Its release goes on in the background, where a try can find and expedite it.
+    pub(super) is_release_pending: bool,
+    pub(super) expedited: Option<Expedited>,
     /// When a lease that was granted was given up.
     pub(super) given_up_at: Option<Instant>,
     /// Until when the lease that is being released was valid at most.
@@ -71,8 +73,6 @@ pub(crate) struct Inner {
     pub(super) observers: usize,
     /// Makes a shutdown wait while the phase is pending.
     pending: Option<InFlightGuard>,
-    /// Where calls without a wait find its background release.
-    queued: Option<Key>,
     /// When it was granted, until the end of the hold has been reported.
     pub(super) held_since: Option<Instant>,
 }
@@ -124,12 +124,12 @@ impl LockState {
                 release_attempts: 0,
                 copies: Copies::default(),
                 copies_sent: 0,
-                expedited_copy: None,
+                is_release_pending: false,
+                expedited: None,
                 given_up_at: None,
                 valid_until: Instant::MAX,
                 observers: 0,
                 pending: None,
-                queued: None,
                 held_since: None,
             }),
             changed: Notify::new(),
@@ -237,9 +237,10 @@ impl Shared {
         let has_ended = !inner.lifecycle.is_held() && (was_held || gives_up || actions.signal_loss);
         let release = actions.release.then(|| Job::queue_on_drop(self, state));
         if actions.release {
-            inner.queued = Some(self.queued.insert(state, inner.lifecycle.terms().mode, now));
-        } else if let Some(key) = inner.queued.take_if(|_| actions.forget) {
-            self.queued.remove(&key);
+            inner.is_release_pending = true;
+            self.releases.insert(state);
+        } else if actions.forget && mem::take(&mut inner.is_release_pending) {
+            self.releases.remove(state);
         }
         let signals = has_ended.then(|| inner.signals.due(state, actions.signal_loss));
         let marker = inner.adoption_marker.take_if(|_| actions.forget);

@@ -16,16 +16,10 @@ use self::{
     spec::LockSpec,
     withdrawal::Withdrawal,
 };
-use super::{
-    Driver,
-    caller::Caller,
-    grace::GraceWait,
-    release::{self, queued::Retries},
-    telemetry::Telemetry,
-};
+use super::{Driver, caller::Caller, grace::GraceWait, release, telemetry::Telemetry};
 use crate::{
     backend::{DropGuard, Failure, Sent},
-    error::{Error, ErrorKind, Result},
+    error::{ErrorKind, Result},
 };
 
 pub(crate) mod all;
@@ -59,30 +53,17 @@ pub(crate) async fn acquire(
     let shared = &driver.shared;
     shared.count_call();
     let telemetry = Telemetry::begin(&spec.name, &shared.settings.meter, shared.clock.now());
-    let is_try = wait.is_zero();
-    let mut retries = if is_try {
-        shared.prepare_try(spec).await
-    } else {
-        None
-    };
-    let mut may_expedite = is_try;
+    let mut obstacles = (wait.is_zero()).then(|| shared.obstacles(slice::from_ref(spec)));
     let acquired = loop {
-        let overdue = may_expedite.then(|| shared.overdue_releases(slice::from_ref(spec)));
         let attempt = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
         let outcome = attempt.await;
-        let kind = outcome.as_ref().err().map(Error::kind);
-        let is_refused = matches!(kind, Some(ErrorKind::Busy | ErrorKind::Conflict));
-        let Some(overdue) = overdue.filter(|_| is_refused) else {
+        let (Err(refusal), Some(obstacles)) = (&outcome, obstacles.take()) else {
             break outcome;
         };
-        if !retries.take().is_some_and(Retries::take) {
-            let holder = outcome.as_ref().err().and_then(Error::holder);
-            if !shared.expedite(overdue, holder).await {
-                break outcome;
-            }
-            may_expedite = false;
+        let is_refused = matches!(refusal.kind(), ErrorKind::Busy | ErrorKind::Conflict);
+        if !is_refused || !shared.expedite(obstacles, refusal.holder()).await {
+            break outcome;
         }
-        shared.await_own_releases(slice::from_ref(spec)).await;
     };
     acquired.map_err(|error| {
         let error = error.with_lock_name(spec.name.as_str());

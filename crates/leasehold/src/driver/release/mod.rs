@@ -29,8 +29,7 @@ use crate::{
     sync::Mutex,
 };
 
-pub(super) mod overdue;
-pub(super) mod queued;
+pub(super) mod pending;
 pub(super) mod reaper;
 pub(super) mod retry_budget;
 

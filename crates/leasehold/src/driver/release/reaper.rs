@@ -79,7 +79,6 @@ impl Job {
         let lifetime = attempts.lifetime + LONGEST_PATIENCE;
         let begun = shared.clock.now();
         let until = begun.after(lifetime);
-        shared.overdue.track(state);
         while attempts.wait_for_turn(until).await {
             // One permit per attempt, so that a release that backs off delays no other.
             let permit = permits.acquire().await;
@@ -93,7 +92,6 @@ impl Job {
             if !may_pass || shared.clock.now() >= until {
                 break;
             }
-            shared.overdue.track(state);
             attempts.pause(Instant::MAX).await;
         }
         let failure = state.lock().release.clone().and_then(Result::err);
@@ -109,7 +107,6 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         let Self { shared, state, .. } = self;
-        shared.overdue.remove(state);
         if state.lock().lifecycle.phase().is_pending() {
             let cause = release::last_failure(state);
             let mut unconfirmed = shared.unconfirmed();

@@ -37,8 +37,7 @@ async fn failed_and_cancelled_calls_leave_no_state_in_the_client() {
             shared.pending.idle().await;
             let left = (shared.registry.all().len(), shared.schedule.len());
             assert_eq!(left, (0, 0), "{call:?}: {fault:?}");
-            assert!(shared.queued.is_empty(), "{call:?}: {fault:?}");
-            assert!(shared.overdue.is_empty(), "{call:?}: {fault:?}");
+            assert!(shared.releases.is_empty(), "{call:?}: {fault:?}");
         }
     }
 }

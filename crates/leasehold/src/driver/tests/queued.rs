@@ -110,29 +110,7 @@ async fn a_try_takes_a_free_permit_without_waiting_for_a_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
-    let client = client_with_releases(InjectedFault::Swallowed);
-    let pool = client.semaphore("a", 3);
-    let one = pool.acquire().await.unwrap();
-    drop((one, pool.acquire_many(2).await.unwrap()));
-    let waited = waiting_tries(&client, &pool, 1, 4).await;
-    assert_eq!(waited, [true, true, true, false]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn dropped_permits_allow_no_more_retries_than_the_limit() {
-    let client = client_with_releases(InjectedFault::NoAnswer);
-    let pool = client.semaphore("a", 2);
-    for _ in 0..3 {
-        drop(pool.acquire().await.unwrap());
-    }
-    let _full = pool.acquire_many(2).await.unwrap();
-    let waited = waiting_tries(&client, &pool, 1, 3).await;
-    assert_eq!(waited, [true, true, false]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn every_try_for_all_permits_waits_for_a_dropped_one() {
+async fn every_refused_try_waits_for_a_dropped_permit() {
     let client = client_with_releases(InjectedFault::Swallowed);
     let pool = client.semaphore("a", 2);
     drop(pool.acquire().await.unwrap());

@@ -1,0 +1,119 @@
+//! Keeps a client's own background releases from failing its tries.
+//!
+//! A try can overtake the release of a guard that was just dropped. After an outage, a release may
+//! also still wait for its backoff or for the retry budget. So a refused try *expedites* its client's
+//! pending releases of that name, waits briefly for them, and is made once more. Expediting before
+//! the try would spend each release's one chance while the store is still down.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use leasehold_core::{Holder, Instant, Name};
+
+use crate::{
+    driver::{
+        acquire::spec::LockSpec,
+        shared::Shared,
+        state::{Inner, LockState},
+    },
+    sync::Mutex,
+};
+
+/// For how long a release that is expedited can delay tries.
+const MAX_DELAY: Duration = Duration::from_secs(1);
+
+/// How many releases of one name a try notes.
+const MAX_PER_NAME: usize = 16;
+
+/// The releases and withdrawals that go on in the background, by name and age.
+#[derive(Debug, Default)]
+pub(in crate::driver) struct PendingReleases(Mutex<BTreeMap<(Name, u64), Arc<LockState>>>);
+
+impl PendingReleases {
+    pub(in crate::driver) fn insert(&self, state: &Arc<LockState>) {
+        let key = (state.name.clone(), state.serial);
+        self.0.lock().insert(key, Arc::clone(state));
+    }
+
+    pub(in crate::driver) fn remove(&self, state: &LockState) {
+        self.0.lock().remove(&(state.name.clone(), state.serial));
+    }
+
+    #[cfg(test)]
+    pub(in crate::driver) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+}
+
+/// The releases that may be in the way of one try.
+pub(crate) struct Obstacles(Vec<Arc<LockState>>);
+
+/// Where a release stood when a try expedited it.
+#[derive(Clone, Copy)]
+pub(in crate::driver) struct Expedited {
+    /// The copy with this number waits for neither the backoff nor the retry budget.
+    copies_sent: u64,
+    /// Tries wait until one more attempt has ended, but not beyond `until`.
+    attempts: u64,
+    until: Instant,
+}
+
+impl Shared {
+    /// Call this before the try, because a release may be confirmed while the refusal is on its way.
+    pub(crate) fn obstacles(&self, specs: &[LockSpec]) -> Obstacles {
+        if self.is_forked() {
+            // A thread of the parent may have held the mutex.
+            return Obstacles(Vec::new());
+        }
+        let pending = self.releases.0.lock();
+        let of_name = |spec: &LockSpec| {
+            let range = (spec.name.clone(), 0)..(spec.name.clone(), u64::MAX);
+            let states = pending.range(range).map(|(_, state)| Arc::clone(state));
+            states.take(MAX_PER_NAME)
+        };
+        Obstacles(specs.iter().flat_map(of_name).collect())
+    }
+
+    /// After a refusal, expedites `obstacles` and the release of the `holder` that the store has
+    /// named. Returns whether one of them is confirmed now, so that another try may succeed.
+    pub(crate) async fn expedite(&self, obstacles: Obstacles, holder: Option<&Holder>) -> bool {
+        let Obstacles(mut states) = obstacles;
+        let owner = holder.and_then(Holder::owner);
+        let named = owner.and_then(|it| self.registry.get(&it));
+        states.extend(named.filter(|it| it.lock().is_release_pending));
+        let until = (self.clock.now()).after(MAX_DELAY.min(self.settings.call_timeout));
+        let expedited = Vec::from_iter(states.iter().map(|it| it.expedite(until)));
+        for (state, from) in states.iter().zip(expedited) {
+            let has_ended = |it: &mut Inner| {
+                (it.release_attempts > from.attempts || !it.is_release_pending).then_some(())
+            };
+            let left = from.until - self.clock.now();
+            Box::pin(self.clock.within(left, state.wait_for(has_ended))).await;
+        }
+        (states.iter()).any(|it| matches!(it.lock().release, Some(Ok(_))))
+    }
+}
+
+impl LockState {
+    /// It works only once, so that refusals cannot bypass the retry budget again and again.
+    fn expedite(&self, until: Instant) -> Expedited {
+        let mut inner = self.lock();
+        let now = Expedited {
+            copies_sent: inner.copies_sent,
+            attempts: inner.release_attempts,
+            until,
+        };
+        let first = *inner.expedited.get_or_insert(now);
+        drop(inner);
+        self.changed.notify_waiters();
+        first
+    }
+
+    /// Waits until the next copy of the release is expedited.
+    pub(super) async fn expedited(&self) {
+        self.wait_for(|it| {
+            it.expedited
+                .filter(|from| from.copies_sent == it.copies_sent)
+        })
+        .await;
+    }
+}
