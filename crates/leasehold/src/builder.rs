@@ -7,8 +7,8 @@ use tokio::runtime::Handle;
 use crate::driver::telemetry::meter::Grouping;
 use crate::{
     backend::{
-        Attachment, Backend, Capabilities, ClientHandle, TokenBase, common::password::Password,
-        with_password, without_password,
+        Attachment, Backend, Capabilities, ClientHandle, TokenBase,
+        common::login::password::Password, with_password, without_password,
     },
     client::Client,
     connect::{self, Options},
@@ -345,7 +345,7 @@ impl ClientBuilder {
 
     /// `url` with the password that was set apart from it.
     fn with_own_password(&self, url: &str) -> Result<String> {
-        crate::backend::common::url::check_length(url)?;
+        crate::backend::common::settings::url::check_length(url)?;
         let Some(password) = &self.password else {
             return Ok(url.to_owned());
         };

@@ -9,13 +9,14 @@ use crate::{
     backend::{
         self, Backend, Failure,
         common::{
-            address::Parts,
-            files,
-            password::Password,
-            prefix,
-            setters::TIMEOUT,
-            tls,
-            url::{Url, split, unencoded},
+            connection::tls,
+            login::{files, password::Password},
+            settings::{
+                address::Parts,
+                prefix,
+                setters::TIMEOUT,
+                url::{Url, split, unencoded},
+            },
         },
         memory::Memory,
     },

@@ -8,7 +8,7 @@ use crate::{
     Guard, Lock,
     backend::{
         CallContext, Failure,
-        common::duration::rounded,
+        common::settings::duration::rounded,
         health::{Check, Finding, Verdict},
     },
     client::Client,

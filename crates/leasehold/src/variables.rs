@@ -1,7 +1,7 @@
 //! Refuses a client that would ignore the variables with which the CLI names its locks and tokens.
 
 use crate::{
-    backend::common::{
+    backend::common::settings::{
         address::{Parts, options},
         prefix,
     },

@@ -1,4 +1,4 @@
-//! Decides when a request is repeated. [`stall`](super::common::stall) decides when a connection
+//! Decides when a request is repeated. [`stall`](super::common::connection::stall) decides when a connection
 //! is replaced.
 //!
 //! A slow store and a silent connection look the same until a reply arrives. So the first request

@@ -20,7 +20,7 @@ pub use tokio_util::sync::DropGuard;
 pub use self::{
     attachment::Attachment,
     capabilities::Capabilities,
-    common::{address::without_password, duration::parse_duration},
+    common::settings::{address::without_password, duration::parse_duration},
     context::{CallContext, Priority},
     events::{EVENT_BUFFER, Event, Events},
     failure::{Failure, Sent},
@@ -33,16 +33,18 @@ pub use self::{
 };
 pub(crate) use self::{
     attachment::Session,
-    common::address::with_password,
+    common::settings::address::with_password,
     handle::{FinalRelease, Owners},
     token_base::TokenBase,
 };
 #[doc(hidden)]
 pub use self::{
     common::{
-        address::store_of,
-        files::read_secret,
-        prefix::{PREFIX_IS_EMPTY, check_prefix_variable},
+        login::files::read_secret,
+        settings::{
+            address::store_of,
+            prefix::{PREFIX_IS_EMPTY, check_prefix_variable},
+        },
     },
     failure::Cause,
 };

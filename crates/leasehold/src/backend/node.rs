@@ -11,7 +11,7 @@ use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-use super::{BoxFuture, Cursor, Failure, Finding, common::activity::Activity};
+use super::{BoxFuture, Cursor, Failure, Finding, common::clients::activity::Activity};
 
 /// One server of a quorum.
 pub trait Node: fmt::Debug + Send + Sync + 'static {
@@ -20,7 +20,7 @@ pub trait Node: fmt::Debug + Send + Sync + 'static {
 
     /// How long a call other than a renewal may take.
     fn call_timeout(&self) -> Duration {
-        super::common::setters::TIMEOUT
+        super::common::settings::setters::TIMEOUT
     }
 
     /// Where its connection runs. A wrapper returns that of its node, and any other node the default.

@@ -24,7 +24,7 @@ pub use self::{
 use self::{registry::Registry, waiters::Waiters};
 use super::{
     Attachment, BoxFuture, CallContext, ClientHandle, Cursor, Event, Failure,
-    common::{activity::Activity, listeners::Listeners},
+    common::clients::{activity::Activity, listeners::Listeners},
 };
 use crate::clock::Clock;
 

@@ -15,7 +15,7 @@ use super::{
     writer::Writer,
 };
 use crate::{
-    backend::common::duration::rounded,
+    backend::common::settings::duration::rounded,
     driver::{acquire::acquire, caller::Caller, release},
     error::{Error, ErrorKind, Result},
     guard::Guard,

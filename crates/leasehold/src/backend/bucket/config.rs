@@ -7,7 +7,7 @@ use object_store::{ObjectStore, path::Path};
 use super::provider;
 use crate::backend::{
     Failure,
-    common::{
+    common::settings::{
         setters::{config, setters},
         url::{Url, decoded, malformed},
     },

@@ -24,9 +24,11 @@ use tower::layer::layer_fn;
 
 use crate::backend::{
     common::{
-        address::is_in,
-        duration::{parse_duration, parse_seconds},
-        tls::provider,
+        connection::tls::provider,
+        settings::{
+            address::is_in,
+            duration::{parse_duration, parse_seconds},
+        },
         warnings,
     },
     register::http::{self, Limited, Pools},

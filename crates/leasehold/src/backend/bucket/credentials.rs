@@ -13,7 +13,7 @@ use super::failure;
 use crate::{
     backend::{
         Sent,
-        common::{fetcher::Fetcher, setters::TIMEOUT},
+        common::{login::fetcher::Fetcher, settings::setters::TIMEOUT},
     },
     clock::Clock,
     sync::Mutex,

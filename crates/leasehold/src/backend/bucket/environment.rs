@@ -4,7 +4,7 @@ use std::{env, str::FromStr};
 
 use crate::backend::{
     Failure,
-    common::{address::is_in, warnings},
+    common::{settings::address::is_in, warnings},
 };
 
 /// An option, and the other settings that `object_store` prefers to it.

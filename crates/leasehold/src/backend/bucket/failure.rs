@@ -10,7 +10,7 @@ use object_store::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{address::is_in, text::one_line, tls},
+        common::{connection::tls, settings::address::is_in, text::one_line},
     },
     error::ErrorKind,
 };

@@ -14,7 +14,7 @@ use super::provider::{check, refused};
 use crate::{
     backend::{
         Failure,
-        common::{files, net, warnings},
+        common::{connection::net, login::files, warnings},
     },
     clock::Clock,
 };

@@ -18,9 +18,8 @@ use super::{
 use crate::backend::{
     Failure,
     common::{
-        files,
-        password::Password,
-        url::{Url, decoded},
+        login::{files, password::Password},
+        settings::url::{Url, decoded},
     },
 };
 use crate::clock::Clock;

@@ -17,7 +17,7 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 
 use crate::backend::{
     Failure,
-    common::{password::Password, setters::TIMEOUT},
+    common::{login::password::Password, settings::setters::TIMEOUT},
 };
 
 /// The options of `object_store` that name a token file.

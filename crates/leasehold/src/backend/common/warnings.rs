@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::url::{Url, decoded};
+use super::settings::url::{Url, decoded};
 use crate::backend::{
     Failure, Finding,
     health::{Check, Verdict},

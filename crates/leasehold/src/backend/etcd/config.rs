@@ -6,10 +6,12 @@ use super::keys::Prefix;
 use crate::backend::{
     Failure,
     common::{
-        password::Password,
-        setters::{config, setters},
-        tls::Tls,
-        url::{Url, check_login, malformed},
+        connection::tls::Tls,
+        login::password::Password,
+        settings::{
+            setters::{config, setters},
+            url::{Url, check_login, malformed},
+        },
     },
 };
 

@@ -15,7 +15,7 @@ use tonic::{
 
 use super::config::Config;
 use crate::{
-    backend::{Failure, common::net},
+    backend::{Failure, common::connection::net},
     sync::Mutex,
 };
 

@@ -5,7 +5,7 @@ use tonic::{Code, ConnectError, Status};
 use crate::{
     backend::{
         Failure, Sent,
-        common::{text::one_line, tls},
+        common::{connection::tls, text::one_line},
     },
     error::ErrorKind,
 };

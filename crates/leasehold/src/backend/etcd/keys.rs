@@ -2,7 +2,7 @@
 
 use leasehold_core::{Name, Owner};
 
-use crate::backend::common::prefix;
+use crate::backend::common::settings::prefix;
 
 /// What every key begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -29,7 +29,7 @@ use super::{
     wire::{StatusRequest, StatusResponse},
 };
 use crate::{
-    backend::{CallContext, Failure, common::activity::Activity},
+    backend::{CallContext, Failure, common::clients::activity::Activity},
     clock::Clock,
     sync::Mutex,
     task::spawn,

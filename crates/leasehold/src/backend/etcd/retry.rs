@@ -10,7 +10,7 @@ use super::{
     late::LateReply,
     members::Route,
 };
-use crate::backend::{CallContext, Failure, Sent, common::tls};
+use crate::backend::{CallContext, Failure, Sent, common::connection::tls};
 
 /// How often one call may log in again. Each change to a user or role invalidates all JWTs.
 const LOGINS: u32 = 16;

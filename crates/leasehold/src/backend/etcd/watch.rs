@@ -24,7 +24,7 @@ use super::{
     stream::Outgoing,
     wire::{WatchCall, WatchCancel, WatchCreate, WatchFilter, WatchRequest, WatchResponse},
 };
-use crate::backend::{CallContext, Event, common::listeners::Listeners};
+use crate::backend::{CallContext, Event, common::clients::listeners::Listeners};
 
 /// How long to wait before a stream that broke is opened again.
 const PAUSE: Duration = Duration::from_millis(100);

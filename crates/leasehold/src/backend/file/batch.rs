@@ -14,7 +14,8 @@ use rusqlite::{Transaction, params};
 
 use super::{
     super::{
-        Attempt, ClientId, Failure, MultiAttempt, Owner, Request, Sent, common::wire::Notification,
+        Attempt, ClientId, Failure, MultiAttempt, Owner, Request, Sent,
+        common::clients::wire::Notification,
     },
     failure,
     loaded::{Caller, Loaded},

@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use crate::{
     backend::{
         Cause, Failure,
-        common::{address::trimmed, setters::setters, url::check_length},
+        common::settings::{address::trimmed, setters::setters, url::check_length},
         without_password,
     },
     clock::Clock,

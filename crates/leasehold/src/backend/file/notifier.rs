@@ -17,7 +17,7 @@ use std::{
 use super::{
     super::{
         ClientId, Event, Events, Failure, Owner,
-        common::{
+        common::clients::{
             listeners::Listeners,
             wire::{self, Notification},
         },

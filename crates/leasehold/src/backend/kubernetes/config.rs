@@ -6,9 +6,11 @@ use super::{exec::Runner, keys};
 use crate::backend::{
     Failure,
     common::{
-        files::Retained,
-        setters::{config, setters},
-        url::{Url, malformed},
+        login::files::Retained,
+        settings::{
+            setters::{config, setters},
+            url::{Url, malformed},
+        },
     },
 };
 

@@ -17,8 +17,8 @@ use super::{config::Config, exec::Plugin, keys, yaml};
 use crate::backend::{
     Failure,
     common::{
-        files::{self, Retained},
-        tls::{Pem, Verify},
+        connection::tls::{Pem, Verify},
+        login::files::{self, Retained},
         warnings,
     },
 };

@@ -16,7 +16,7 @@ use super::credentials::Section;
 use crate::{
     backend::{
         Failure, Sent,
-        common::{fetcher::Fetcher, net, text::one_line},
+        common::{connection::net, login::fetcher::Fetcher, text::one_line},
     },
     clock::Clock,
     error::ErrorKind,

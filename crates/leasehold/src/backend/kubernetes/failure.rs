@@ -9,7 +9,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{text::one_line, tls},
+        common::{connection::tls, text::one_line},
     },
     error::ErrorKind,
 };

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::api::{Api, Request};
 use crate::backend::{
     CallContext, Failure,
-    common::tls::Verify,
+    common::connection::tls::Verify,
     health::{Check, Finding},
 };
 

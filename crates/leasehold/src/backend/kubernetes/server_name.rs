@@ -12,7 +12,7 @@ use rustls::{
 };
 
 use super::credentials::Access;
-use crate::backend::{Failure, common::tls::Verify};
+use crate::backend::{Failure, common::connection::tls::Verify};
 
 /// Expects `name` in the certificate of `host`. An HTTPS proxy keeps its own name.
 #[derive(Debug)]

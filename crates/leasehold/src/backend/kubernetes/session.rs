@@ -18,7 +18,10 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::{fetcher::share_of, net, password, tls},
+    common::{
+        connection::{net, tls},
+        login::{fetcher::share_of, password},
+    },
     register::http::{self, Limited, Pools},
 };
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use yaml_rust2::{Event, parser::Parser, scanner::TScalarStyle};
 
-use crate::backend::common::files;
+use crate::backend::common::login::files;
 
 /// Values are copied and dropped by recursion. A kubeconfig has about seven levels.
 const MAX_DEPTH: usize = 64;

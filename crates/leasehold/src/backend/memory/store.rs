@@ -15,7 +15,7 @@ use crate::{
     backend::{
         Attempt, ClientId, Cursor, Event, Events, Failure, MultiAttempt, Name, Request, ScanStep,
         Status,
-        common::listeners::{Listeners, event},
+        common::clients::listeners::{Listeners, event},
     },
     clock::Clock,
 };

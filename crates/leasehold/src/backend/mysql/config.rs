@@ -8,11 +8,13 @@ use super::{endpoint::Endpoint, jdbc, logins::Logins};
 use crate::backend::{
     Failure, Finding,
     common::{
-        password,
-        setters::{config, setters},
-        tls::Tls,
-        url::{Url, show},
-        user::LoginUser,
+        connection::tls::Tls,
+        login::password,
+        settings::{
+            setters::{config, setters},
+            url::{Url, show},
+        },
+        sql::user::LoginUser,
         warnings::TLS,
     },
 };
@@ -132,7 +134,7 @@ impl fmt::Display for Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::common::tls::Verify;
+    use crate::backend::common::connection::tls::Verify;
 
     #[test]
     fn every_part_is_read() {

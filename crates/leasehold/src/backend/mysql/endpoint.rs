@@ -8,10 +8,10 @@ use std::{
 use crate::backend::{
     Failure,
     common::{
-        files::{self, Retained},
-        ssl::{self, Mode},
-        tls::{Tls, Verify},
-        url::{Url, decoded, malformed},
+        connection::tls::{Tls, Verify},
+        login::files::{self, Retained},
+        settings::url::{Url, decoded, malformed},
+        sql::ssl::{self, Mode},
     },
 };
 

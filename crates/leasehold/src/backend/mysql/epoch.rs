@@ -25,7 +25,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, Failure,
-        common::skew::{RESTORED, TOLERANCE},
+        common::sql::skew::{RESTORED, TOLERANCE},
     },
     sync::Mutex,
 };

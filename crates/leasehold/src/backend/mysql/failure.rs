@@ -5,7 +5,7 @@ use std::{fmt, io};
 use crate::{
     backend::{
         Cause, Failure, Sent,
-        common::{text::one_line, tls},
+        common::{connection::tls, text::one_line},
     },
     error::ErrorKind,
 };

@@ -11,7 +11,9 @@ use super::{
     Config,
     endpoint::{Endpoint, KeySource, configure},
 };
-use crate::backend::common::{ssl::Mode, tls::Tls, url::decoded, warnings::TLS};
+use crate::backend::common::{
+    connection::tls::Tls, settings::url::decoded, sql::ssl::Mode, warnings::TLS,
+};
 
 impl Config {
     /// The database of `pool`. The store has a few connections of its own with the pool's settings,

@@ -3,7 +3,7 @@
 use super::{failure::Error, link::Link, statement::Row};
 use crate::backend::{
     CallContext,
-    common::sql,
+    common::sql::lock_table,
     health::{Check, Finding},
 };
 
@@ -75,7 +75,7 @@ pub(super) fn identity(rows: &[Row]) -> Result<Vec<Finding>, Error> {
         .iter()
         .any(|it| banner.to_lowercase().contains(it))
     {
-        findings.push(sql::imitation(&banner));
+        findings.push(lock_table::imitation(&banner));
     }
     Ok(findings)
 }

@@ -5,10 +5,11 @@ use super::endpoint::Endpoint;
 use crate::backend::{
     Failure,
     common::{
-        address::is_in,
-        jdbc::MYSQL_TUNING,
-        ssl::Mode,
-        url::{Url, form_decoded},
+        settings::{
+            address::is_in,
+            url::{Url, form_decoded},
+        },
+        sql::{jdbc::MYSQL_TUNING, ssl::Mode},
     },
 };
 

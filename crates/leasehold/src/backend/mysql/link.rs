@@ -17,7 +17,9 @@ use super::{
     statement::{ResultSet, Row},
 };
 use crate::{
-    backend::{CallContext, Failure, Sent, common::epoch::LatestEpoch, hedge, register::Listener},
+    backend::{
+        CallContext, Failure, Sent, common::sql::epoch::LatestEpoch, hedge, register::Listener,
+    },
     error::ErrorKind,
 };
 

@@ -26,7 +26,10 @@ use super::{
 use crate::{
     backend::{
         CallContext, Failure,
-        common::{dials::DialPermit, gate::Gate, stall, text::one_line},
+        common::{
+            connection::{dials::DialPermit, gate::Gate, stall},
+            text::one_line,
+        },
         hedge,
         register::{Listener, catch_panic},
     },

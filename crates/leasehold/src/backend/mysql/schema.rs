@@ -10,7 +10,7 @@ use super::{
 };
 use crate::backend::{
     CallContext, Cause, Failure, Finding, Sent,
-    common::sql::{self, Defect, Severity},
+    common::sql::lock_table::{self, Defect, Severity},
 };
 
 /// The statements that make everything, in their order.
@@ -202,7 +202,7 @@ fn findings(rows: &[Row]) -> Result<Vec<Finding>, Failure> {
         let problem = format!("uses {engine}; atomic and durable writes need InnoDB");
         report(Severity::Danger, &problem, "ENGINE = InnoDB");
     }
-    sql::table_findings(defects)
+    lock_table::table_findings(defects)
 }
 
 fn refused(failure: Failure) -> Failure {

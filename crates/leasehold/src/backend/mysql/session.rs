@@ -13,7 +13,7 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::{net, user::LoginUser, warnings},
+    common::{connection::net, sql::user::LoginUser, warnings},
     hedge,
 };
 

@@ -3,7 +3,7 @@
 use super::{failure::Error, schema, statement::binary, table::Table};
 use crate::backend::{
     CallContext, Failure,
-    common::sql,
+    common::sql::lock_table,
     register::{SWEEP_STEP, SweepRange},
 };
 
@@ -55,7 +55,7 @@ impl Table {
         cx: &CallContext,
         range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
-        let (remaining, order) = sql::sweep_clauses(range, |it| binary(it.as_bytes()));
+        let (remaining, order) = lock_table::sweep_clauses(range, |it| binary(it.as_bytes()));
         let rows = format!("SELECT name FROM leasehold_locks WHERE {remaining}");
         let last = format!("{rows} {order} LIMIT {}, 1", SWEEP_STEP - 1);
         let last = self.names(cx, &last).await?.pop();

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, ClientId, Cursor, Failure, Finding,
-        common::skew,
+        common::sql::skew,
         register::{
             Change, Edit, Edited, Failover, Found, Listener, Properties, Register, ScannedKeys,
             Swap, Swapped, SweepRange, Written,

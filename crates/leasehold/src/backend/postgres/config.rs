@@ -7,7 +7,7 @@ use leasehold_core::register::GracePeriod;
 use super::connection::{Server, environment};
 use crate::backend::{
     Failure,
-    common::{
+    common::settings::{
         setters::{config, setters},
         url::{Url, show},
     },

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::user::LoginUser,
+        common::sql::user::LoginUser,
         register::{Edit, catch_panic},
     },
     error::ErrorKind,

@@ -3,7 +3,7 @@
 use super::connection::{Row, last};
 use crate::backend::{
     Failure,
-    common::sql,
+    common::sql::lock_table,
     health::{Check, Finding},
 };
 
@@ -56,7 +56,7 @@ pub(super) fn server(row: &Row) -> Vec<Finding> {
     // Every build of PostgreSQL names its compiler.
     let banner = row.text(2);
     if !(banner.starts_with("PostgreSQL ") && banner.contains(", compiled by ")) {
-        findings.push(sql::imitation(banner));
+        findings.push(lock_table::imitation(banner));
     }
     findings
 }

@@ -13,7 +13,7 @@ use crate::{
     backend::{
         Cause, Failure, Finding, Sent,
         common::{
-            sql::{self, Defect, Severity},
+            sql::lock_table::{self, Defect, Severity},
             text::one_line,
         },
         health::Check,
@@ -180,7 +180,7 @@ pub(super) fn examine(schema: &str, definition: &Row) -> Result<Vec<Finding>, Fa
             });
         }
     }
-    let mut findings = sql::table_findings(defects)?;
+    let mut findings = lock_table::table_findings(defects)?;
     let others = one_line(definition.text(4));
     if !others.is_empty() {
         let seen = format!("this client uses {schema}.locks, and {others} has a lock table too");

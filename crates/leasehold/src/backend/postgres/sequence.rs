@@ -33,7 +33,7 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::{
+    common::sql::{
         epoch::LatestEpoch,
         skew::{RESTORED, TOLERANCE},
     },

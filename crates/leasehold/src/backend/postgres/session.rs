@@ -23,7 +23,7 @@ use super::{
 use crate::{
     backend::{
         Cause, ClientId, Demand, Failure,
-        common::wire::is_grant,
+        common::clients::wire::is_grant,
         hedge,
         latency::Latency,
         register::{Listener, catch_panic},

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::backend::{
     CallContext, ClientId, Cursor, Failure, Finding, Sent,
-    common::{skew, sql},
+    common::sql::{lock_table, skew},
     register::{
         Change, Claim, Claimed, Edit, Edited, Failover, Found, Listener, Properties, Register,
         SWEEP_STEP, ScannedKeys, Swap, Swapped, SweepRange, Written, with_token,
@@ -343,7 +343,7 @@ impl Register for Table {
         // Only a filter, which spares the client reading every long minimum hold.
         const LEFT: &str = "split_part(split_part(entry, chr(10), 2), ' ', 5)";
         let schema = &self.config.schema;
-        let (remaining, order) = sql::sweep_clauses(range, literal);
+        let (remaining, order) = lock_table::sweep_clauses(range, literal);
         let step = |tag| {
             Operation::Sql(format!(
                 "SELECT {tag}::int8, name, is_over, at = {SWEEP_STEP} FROM (\

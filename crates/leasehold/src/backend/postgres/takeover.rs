@@ -16,7 +16,7 @@ use super::{
     failure::{self, Error, Remedy},
     session::Order,
 };
-use crate::backend::{Demand, Failure, Sent, common::stall, hedge};
+use crate::backend::{Demand, Failure, Sent, common::connection::stall, hedge};
 
 /// The orders that a session has not begun.
 pub(super) struct Inbox {

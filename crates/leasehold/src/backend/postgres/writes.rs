@@ -1,7 +1,7 @@
 //! The statements that replace rows and notify other processes.
 
 use super::{batch::literal, hints, sequence::salted, session::channel};
-use crate::backend::{ClientId, common::wire::is_grant, register::Change};
+use crate::backend::{ClientId, common::clients::wire::is_grant, register::Change};
 
 /// Whether commits wait for a synchronous standby.
 pub(super) const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";

@@ -13,10 +13,12 @@ use super::{
 use crate::backend::{
     Failure, Name,
     common::{
-        password::{self, Password},
-        setters::{config, setters},
-        tls::Tls,
-        url::{Url, check_login, decoded, malformed, show},
+        connection::tls::Tls,
+        login::password::{self, Password},
+        settings::{
+            setters::{config, setters},
+            url::{Url, check_login, decoded, malformed, show},
+        },
     },
 };
 

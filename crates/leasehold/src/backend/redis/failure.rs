@@ -5,7 +5,7 @@ use redis::{RedisError, ServerError};
 use crate::{
     backend::{
         Cause, Failure, Sent,
-        common::{text::one_line, tls},
+        common::{connection::tls, text::one_line},
     },
     error::ErrorKind,
 };

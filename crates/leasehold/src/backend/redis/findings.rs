@@ -13,7 +13,7 @@ use super::{
     topology::Topology,
 };
 use crate::backend::{
-    common::duration::rounded,
+    common::settings::duration::rounded,
     health::{Check, Finding, Verdict},
 };
 

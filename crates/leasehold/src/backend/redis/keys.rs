@@ -7,7 +7,7 @@ use leasehold_core::{ClientId, Name};
 
 use self::Companion::{Fence, Held, Notes, Queue, Waiters};
 use super::cluster::slot;
-use crate::backend::common::prefix;
+use crate::backend::common::settings::prefix;
 
 /// What every key and every channel of this backend begins with, so that access rules need only
 /// one pattern. May be empty.

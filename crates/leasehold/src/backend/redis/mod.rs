@@ -44,7 +44,7 @@ pub use self::{
 };
 use super::{
     Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Failure,
-    Finding, MultiAttempt, Replies, ScanStep, common::activity::Activity,
+    Finding, MultiAttempt, Replies, ScanStep, common::clients::activity::Activity,
 };
 
 mod acquire;

@@ -18,7 +18,7 @@ use super::{
     wire,
 };
 use crate::{
-    backend::{Event, common::listeners::Listeners, node::NodeEvent},
+    backend::{Event, common::clients::listeners::Listeners, node::NodeEvent},
     sync::Mutex,
 };
 

@@ -15,7 +15,7 @@ use super::{
     wire,
 };
 use crate::{
-    backend::{CallContext, Failure, common::releases::Release},
+    backend::{CallContext, Failure, common::clients::releases::Release},
     error::ErrorKind,
     task::spawn,
 };

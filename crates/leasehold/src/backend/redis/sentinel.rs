@@ -18,7 +18,7 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Finding, Sent, common::stall, hedge, latency::Latency},
+    backend::{Failure, Finding, Sent, common::connection::stall, hedge, latency::Latency},
     clock::Clock,
     error::ErrorKind,
     task::{JoinSet, spawn},

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use crate::backend::common::password::Password;
+use crate::backend::common::login::password::Password;
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]

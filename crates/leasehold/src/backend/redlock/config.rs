@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use crate::{
     backend::{
         Failure,
-        common::{
+        common::settings::{
             setters::{TIMEOUT, setters},
             url::{Url, malformed, unencoded},
         },

@@ -36,7 +36,7 @@ use self::{node_task::NodeTask, nodes::Nodes, queue::WaitQueue, streaks::Streaks
 use super::{
     Attachment, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor, Event,
     Failure, Finding, MultiAttempt, Replies, ScanStep,
-    common::activity::track,
+    common::clients::activity::track,
     node::{Node, Unmarked},
 };
 use crate::sync::Mutex;

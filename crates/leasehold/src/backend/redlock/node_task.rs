@@ -15,7 +15,7 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::activity::{Activity, InUse},
+    common::clients::activity::{Activity, InUse},
     node::{Notify, Session, Unmarked},
 };
 

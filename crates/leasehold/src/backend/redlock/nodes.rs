@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{activity::Activity, warnings::Acknowledged},
+        common::{clients::activity::Activity, warnings::Acknowledged},
         node::{HandshakeRequest, Mark, Node, Session, Unmarked},
     },
     error::ErrorKind,

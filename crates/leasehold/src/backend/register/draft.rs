@@ -17,7 +17,7 @@ use super::{
 };
 use crate::backend::{
     Attempt, CallContext, Failure, Grant, Name, Request,
-    common::{warnings::is_reserved, wire::Notification},
+    common::{clients::wire::Notification, warnings::is_reserved},
     hedge,
 };
 

@@ -17,7 +17,9 @@ use super::{
     unwind::catch_panic,
     wire,
 };
-use crate::backend::{CallContext, Cause, Event, Failure, Name, Sent, common::listeners::event};
+use crate::backend::{
+    CallContext, Cause, Event, Failure, Name, Sent, common::clients::listeners::event,
+};
 
 /// Where a round has stopped without a failure.
 pub(super) enum Outcome {

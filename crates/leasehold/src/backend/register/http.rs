@@ -14,7 +14,7 @@ use leasehold_core::Instant;
 
 pub(crate) use self::dial::{Dials, Limited};
 use crate::{
-    backend::{common::net, hedge},
+    backend::{common::connection::net, hedge},
     clock::Clock,
     sync::Mutex,
 };

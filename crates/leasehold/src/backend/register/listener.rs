@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::overflow::Overflow;
 use crate::backend::{
     Event,
-    common::{warnings::Acknowledged, wire},
+    common::{clients::wire, warnings::Acknowledged},
     health::{Check, Finding},
 };
 

@@ -17,7 +17,7 @@ use crate::backend::{
     Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
     Failure, Finding, Holder, MultiAttempt, Name, Owner, Released, Renewal, Renewed, Replies,
     Request, ScanStep, Status,
-    common::{activity, releases::Release},
+    common::clients::{activity, releases::Release},
 };
 
 impl<R: Register> Backend for RegisterStore<R> {

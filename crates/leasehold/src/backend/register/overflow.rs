@@ -12,7 +12,7 @@ use std::{
 use leasehold_core::{Attempt, Holder, Instant, Mode, Name, Owner, Queued, Request};
 
 use crate::{
-    backend::{Event, common::listeners::Listeners},
+    backend::{Event, common::clients::listeners::Listeners},
     sync::Mutex,
 };
 

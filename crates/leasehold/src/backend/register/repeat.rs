@@ -1,4 +1,4 @@
-//! Repeats this process's latest [releases](crate::backend::common::releases) after a failover, whose
+//! Repeats this process's latest [releases](crate::backend::common::clients::releases) after a failover, whose
 //! standby may still show their holders and waiters.
 //!
 //! That begins when the grace period ends, so that it cannot delay a reclaim. Unlike on Redis, no token
@@ -23,7 +23,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, Failure, Name,
-        common::{activity, releases::Repeat},
+        common::clients::{activity, releases::Repeat},
     },
     task::JoinSet,
 };

@@ -28,8 +28,10 @@ use crate::{
     backend::{
         CallContext, ClientId, Failure, Name, Status,
         common::{
-            activity::Activity, clients::Clients, listeners::Listeners, releases::Releases,
-            setters::setters,
+            clients::{
+                activity::Activity, attached::Clients, listeners::Listeners, releases::Releases,
+            },
+            settings::setters::setters,
         },
         latency::Latency,
     },

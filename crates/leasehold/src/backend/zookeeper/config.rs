@@ -6,11 +6,13 @@ use super::keys::{Layout, Tree};
 use crate::backend::{
     Failure,
     common::{
-        password::Password,
-        prefix,
-        setters::{config, setters},
-        tls::Tls,
-        url::{Url, decoded, malformed, show},
+        connection::tls::Tls,
+        login::password::Password,
+        settings::{
+            prefix,
+            setters::{config, setters},
+            url::{Url, decoded, malformed, show},
+        },
     },
 };
 

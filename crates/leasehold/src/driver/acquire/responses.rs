@@ -6,7 +6,7 @@ use leasehold_core::{Attempt, Holder, Instant, Mode, Owner, Ttl, acquisition::St
 
 use super::withdrawal::Withdrawal;
 use crate::{
-    backend::{Failure, common::duration::rounded},
+    backend::{Failure, common::settings::duration::rounded},
     error::{Error, ErrorKind},
 };
 

@@ -24,7 +24,7 @@ use super::{
     state::{Inner, LockState},
 };
 use crate::{
-    backend::{CallContext, Failure, Sent, common::duration::rounded, hedge},
+    backend::{CallContext, Failure, Sent, common::settings::duration::rounded, hedge},
     error::Result,
     sync::Mutex,
 };

@@ -18,7 +18,7 @@ use crate::{
         Attachment, Attempt, Backend, BoxFuture, CallContext, Capabilities, ClientHandle, Cursor,
         EVENT_BUFFER, Event, Failure, MultiAttempt, Name, Owner, Released, Renewal, Renewed,
         Replies, Request, ScanStep, Sent, Status,
-        common::{activity::Activity, warnings::Acknowledged},
+        common::{clients::activity::Activity, warnings::Acknowledged},
         memory::Memory,
     },
     error::ErrorKind,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint};
 
 use super::Refusal;
-use crate::backend::common::tls::{self, Alerting, Tls};
+use crate::backend::common::connection::tls::{self, Alerting, Tls};
 
 /// Sets `refusal` if the server sends an alert after the handshake.
 pub(super) fn channel(endpoint: &Endpoint, tls: &Tls, refusal: &Refusal) -> Channel {

@@ -14,7 +14,10 @@ use super::router::{AuthToken, Router};
 use crate::{
     backend::{
         BoxFuture, CallContext, Failure,
-        common::{fetcher::is_pending, password, tls},
+        common::{
+            connection::tls,
+            login::{fetcher::is_pending, password},
+        },
         etcd::{
             failure,
             retry::Outcome,

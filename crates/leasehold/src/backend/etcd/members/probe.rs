@@ -14,7 +14,7 @@ use super::router::{InUse, Router, with_headers};
 use crate::{
     backend::{
         CallContext,
-        common::stall,
+        common::connection::stall,
         etcd::{
             connection::Connection,
             failure::{self, Remedy},
@@ -208,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn after_a_stall_each_request_still_has_time_for_a_probe() {
         let router = Router::new(&Config::from_url("etcd://unused.invalid").unwrap(), 0).unwrap();
-        let sent = leasehold_core::Instant::ORIGIN;
+        let sent = Instant::ORIGIN;
         (0..2).for_each(|_| {
             router
                 .latency

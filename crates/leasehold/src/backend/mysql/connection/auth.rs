@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{files, net, text::one_line, warnings},
+        common::{connection::net, login::files, text::one_line, warnings},
         mysql::{
             endpoint::{Endpoint, KeySource},
             failure::Error,

@@ -12,7 +12,11 @@ use super::{
 };
 use crate::backend::{
     Failure, Sent,
-    common::{graceful::Graceful, net, ssl::Mode, tls, warnings},
+    common::{
+        connection::{graceful::Graceful, net, tls},
+        sql::ssl::Mode,
+        warnings,
+    },
     mysql::{endpoint::Endpoint, failure::Error, logins::Ticket},
 };
 

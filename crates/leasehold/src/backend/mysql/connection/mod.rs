@@ -14,7 +14,7 @@ use super::{
     logins::Ticket,
     statement::{ResultSet, Row},
 };
-use crate::backend::common::graceful::Graceful;
+use crate::backend::common::connection::graceful::Graceful;
 
 mod auth;
 mod login;

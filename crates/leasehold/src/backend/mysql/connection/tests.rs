@@ -9,7 +9,7 @@ use sqlx::mysql::{
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::backend::common::tls::Tls;
+use crate::backend::common::connection::tls::Tls;
 
 fn options(mode: MySqlSslMode) -> MySqlConnectOptions {
     MySqlConnectOptions::new().password("secret").ssl_mode(mode)

@@ -12,7 +12,7 @@ use std::{
 use crate::backend::{
     Failure,
     common::{
-        address::{Parts, is_in, options, trimmed},
+        settings::address::{Parts, is_in, options, trimmed},
         warnings,
     },
 };

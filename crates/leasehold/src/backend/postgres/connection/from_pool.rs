@@ -8,7 +8,7 @@ use sqlx::{
 };
 
 use super::{Config, Security, Server, environment};
-use crate::backend::common::{files::Retained, ssl::Mode, url::decoded};
+use crate::backend::common::{login::files::Retained, settings::url::decoded, sql::ssl::Mode};
 
 impl Config {
     /// The database of `pool`. The store opens one connection of its own with the pool's settings,

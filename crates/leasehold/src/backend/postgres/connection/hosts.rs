@@ -8,7 +8,7 @@ use super::{Connection, last};
 use crate::{
     backend::{
         Cause, Failure, Finding,
-        common::skew,
+        common::sql::skew,
         health::Check,
         hedge,
         postgres::{config::Config, failure, sequence::NOW},

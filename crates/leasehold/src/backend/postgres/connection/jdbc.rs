@@ -11,10 +11,9 @@ use super::{
 use crate::backend::{
     Failure,
     common::{
-        files::{self, Retained},
-        jdbc::MYSQL_TUNING,
-        ssl::Mode,
-        url::{Url, form_decoded},
+        login::files::{self, Retained},
+        settings::url::{Url, form_decoded},
+        sql::{jdbc::MYSQL_TUNING, ssl::Mode},
     },
 };
 
@@ -117,7 +116,7 @@ fn text(encoded: &str) -> Result<Option<String>, Failure> {
 mod tests {
     use super::*;
     use crate::backend::{
-        common::address::with_password,
+        common::settings::address::with_password,
         postgres::{Config, Influence, influence},
     };
 

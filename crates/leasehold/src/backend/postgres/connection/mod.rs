@@ -20,7 +20,7 @@ use super::{
 use crate::{
     backend::{
         BoxFuture, Failure, Sent,
-        common::{password, user::LoginUser},
+        common::{login::password, sql::user::LoginUser},
         hedge,
     },
     clock::Clock,

@@ -6,7 +6,7 @@ use super::{
     Server,
     security::{default_file, path_in},
 };
-use crate::backend::common::{files, warnings};
+use crate::backend::common::{login::files, warnings};
 
 /// The password for `server` in the file that `PGPASSFILE` names, or else in the default one.
 pub(super) fn lookup(server: &Server) -> Option<String> {

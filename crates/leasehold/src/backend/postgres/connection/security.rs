@@ -8,11 +8,13 @@ use super::environment::{invalid, keyword, unread_service};
 use crate::backend::{
     Failure, Finding,
     common::{
-        address::{self, is_in},
-        files,
-        ssl::{self, Mode},
-        tls::{Tls, Verify},
-        url::Url,
+        connection::tls::{Tls, Verify},
+        login::files,
+        settings::{
+            address::{self, is_in},
+            url::Url,
+        },
+        sql::ssl::{self, Mode},
         warnings::{self, TLS},
     },
 };

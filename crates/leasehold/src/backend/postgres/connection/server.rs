@@ -10,10 +10,12 @@ use super::{
 use crate::backend::{
     Failure,
     common::{
-        address::{entries, host_and_port},
-        files::Retained,
-        net,
-        url::{Url, decoded, empty_host, form_decoded, invalid_host},
+        connection::net,
+        login::files::Retained,
+        settings::{
+            address::{entries, host_and_port},
+            url::{Url, decoded, empty_host, form_decoded, invalid_host},
+        },
     },
 };
 

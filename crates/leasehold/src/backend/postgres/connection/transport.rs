@@ -25,7 +25,11 @@ use super::Server;
 use crate::{
     backend::{
         Failure, Sent,
-        common::{graceful::Graceful, net, ssl::Mode, text::one_line, tls},
+        common::{
+            connection::{graceful::Graceful, net, tls},
+            sql::ssl::Mode,
+            text::one_line,
+        },
         postgres::failure::Error,
     },
     error::ErrorKind,

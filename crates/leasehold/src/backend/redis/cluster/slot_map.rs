@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, Event, Failure,
-        common::stall,
+        common::connection::stall,
         hedge,
         latency::Latency,
         redis::{

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         CallContext, Cause, Event, Failure, Sent,
-        common::activity::Activity,
+        common::clients::activity::Activity,
         hedge,
         redis::{config::Config, push::Router, sentinel::Watch},
     },

@@ -36,7 +36,7 @@ use super::{
     topology::Address,
 };
 use crate::{
-    backend::{Cause, Event, Failure, Sent, common::stall::StallDetector},
+    backend::{Cause, Event, Failure, Sent, common::connection::stall::StallDetector},
     clock::Clock,
     sync::Mutex,
     task::spawn,

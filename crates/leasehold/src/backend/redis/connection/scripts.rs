@@ -7,7 +7,7 @@ use redis::{Pipeline, Value};
 
 use super::{Connection, Fault, Timeouts};
 use crate::backend::{
-    common::stall,
+    common::connection::stall,
     redis::{failure, script::Call},
 };
 

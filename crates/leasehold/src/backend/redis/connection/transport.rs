@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{
     backend::{
         Failure,
-        common::{net, stall::StallDetector},
+        common::connection::{net, stall::StallDetector},
         redis::{config::Config, failure, topology::Address},
     },
     task::spawn,
@@ -225,7 +225,7 @@ async fn dial_tls(
     host: &str,
     port: u16,
 ) -> Result<io::Result<Box<dyn Stream>>, Failure> {
-    use crate::backend::common::{
+    use crate::backend::common::connection::{
         graceful::Graceful,
         tls::{Alerting, handshake},
     };

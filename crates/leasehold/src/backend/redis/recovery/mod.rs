@@ -27,7 +27,7 @@ pub(super) use self::{
     discovery::{Protection, Sighting},
     grace::Grace,
 };
-use crate::{backend::common::releases::Releases, clock::Clock, sync::Mutex};
+use crate::{backend::common::clients::releases::Releases, clock::Clock, sync::Mutex};
 
 mod cache;
 mod discovery;

@@ -6,7 +6,7 @@ use leasehold_core::Instant;
 use redis::{Pipeline, Value};
 
 use crate::backend::{
-    common::releases::{Release, Releases, Ring},
+    common::clients::releases::{Release, Releases, Ring},
     redis::{
         connection::{Connection, Fault, Timeouts},
         keys::Keys,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tower::{BoxError, Service};
 
 use crate::{
-    backend::{BoxFuture, CallContext, common::gate::Gate, hedge},
+    backend::{BoxFuture, CallContext, common::connection::gate::Gate, hedge},
     clock::Clock,
 };
 

@@ -137,7 +137,9 @@ async fn old_tickets_enter_a_full_queue_up_to_twice_its_size() {
 fn a_writer_asks_the_store_right_after_the_refused_readers_before_it() {
     use leasehold_core::{Attempt, Busy, Instant, Mode};
 
-    use crate::backend::{Event, common::listeners::Listeners, register::overflow::Overflow};
+    use crate::backend::{
+        Event, common::clients::listeners::Listeners, register::overflow::Overflow,
+    };
     let listeners = Arc::new(Listeners::default());
     let mut events = listeners.attach(&request(0).owner.client());
     let (overflow, now) = (Overflow::new(listeners), Instant::ORIGIN);

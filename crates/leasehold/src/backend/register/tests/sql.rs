@@ -10,7 +10,7 @@ use crate::{
     Client,
     backend::{
         CallContext,
-        common::{activity::Activity, warnings::Acknowledged},
+        common::{clients::activity::Activity, warnings::Acknowledged},
         register::Properties,
     },
 };

@@ -12,7 +12,7 @@ use zookeeper_client::{Client, Connector};
 
 use crate::backend::{
     Failure,
-    common::password::{self, Password},
+    common::login::password::{self, Password},
     zookeeper::Config,
 };
 

@@ -26,10 +26,12 @@ use crate::{
     backend::{
         Failure,
         common::{
-            address::host_and_port,
-            net,
-            stall::{self, Observed, StallDetector},
-            tls,
+            connection::{
+                net,
+                stall::{self, Observed, StallDetector},
+                tls,
+            },
+            settings::address::host_and_port,
         },
         hedge,
         zookeeper::Config,

@@ -13,8 +13,12 @@ use std::{
 use leasehold_core::Instant;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{activity::Activity, fetcher::Call, password::Credentials};
-use crate::{backend::Failure, error::ErrorKind, sync::Mutex};
+use super::{fetcher::Call, password::Credentials};
+use crate::{
+    backend::{Failure, common::clients::activity::Activity},
+    error::ErrorKind,
+    sync::Mutex,
+};
 
 /// The pauses in seconds after refusals in a row. Waiters insist on a last attempt after 30 s, which
 /// is then the fifth.
@@ -30,7 +34,7 @@ const WINDOW: Duration = Duration::from_secs(181);
 const OUTDATED_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(in crate::backend::common) struct Refusals {
     /// The servers that have refused the last login, by address.
     streaks: Mutex<BTreeMap<String, Streak>>,
     fallback: Mutex<Fallback>,
@@ -254,7 +258,7 @@ mod tests {
     use crate::{
         backend::{
             Sent,
-            common::{activity::tests::reporting, fetcher::Fetcher},
+            common::{clients::activity::tests::reporting, login::fetcher::Fetcher},
         },
         clock::Clock,
     };

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use leasehold_core::{Instant, Name, Owner, Released};
 
-use super::clients::Clients;
+use super::attached::Clients;
 use crate::sync::Mutex;
 
 /// How many releases a [`Ring`] holds.

@@ -10,8 +10,10 @@ use std::{
     sync::Arc,
 };
 
-use super::warnings;
-use crate::{backend::Failure, sync::Mutex};
+use crate::{
+    backend::{Failure, common::warnings},
+    sync::Mutex,
+};
 
 /// About twenty times the size of a system's CA bundle.
 const LIMIT: u64 = 4 << 20;

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
-use super::{
-    files,
-    url::{Url, decoded},
+use crate::backend::{
+    Failure,
+    common::{
+        login::files,
+        settings::url::{Url, decoded},
+    },
 };
-use crate::backend::Failure;
 
 /// An SSL mode, from the weakest to the strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

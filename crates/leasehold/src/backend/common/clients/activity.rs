@@ -18,9 +18,12 @@ use std::{
 use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::Notify};
 
-use super::{clients::Clients, refusals::Refusals, warnings::Acknowledged};
+use super::attached::Clients;
 use crate::{
-    backend::{Attachment, BoxFuture, ClientHandle, Demand, Events, Failure},
+    backend::{
+        Attachment, BoxFuture, ClientHandle, Demand, Events, Failure,
+        common::{login::refusals::Refusals, warnings::Acknowledged},
+    },
     clock::Clock,
     runtime::{self, Placement},
     task::run_on,
@@ -184,11 +187,11 @@ impl Activity {
         answer.unwrap_or_else(|| Err(Failure::no_answer("the client's runtime has ended")))
     }
 
-    pub(super) fn refusals(&self) -> &Refusals {
+    pub(in crate::backend::common) fn refusals(&self) -> &Refusals {
         &self.0.refusals
     }
 
-    pub(super) fn now(&self) -> Instant {
+    pub(in crate::backend::common) fn now(&self) -> Instant {
         self.0.clock.now()
     }
 
@@ -271,7 +274,7 @@ impl Drop for InUse<'_> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(in crate::backend::common) mod tests {
     use std::sync::Mutex;
 
     use leasehold_core::{ClientId, Name, Owner, Reclaim};

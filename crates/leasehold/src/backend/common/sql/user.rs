@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{
-    activity::Activity,
-    password::{self, Password},
+use crate::backend::common::{
+    clients::activity::Activity,
+    login::password::{self, Password},
 };
 
 /// The user that a connection has logged in as.

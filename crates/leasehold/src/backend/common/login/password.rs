@@ -7,13 +7,14 @@ use std::{
 use tokio::runtime::Handle;
 
 use super::{
-    activity::Activity,
     fetcher::{Fetcher, share_of},
-    files, net,
-    text::one_line,
+    files,
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{
+        Failure, Sent,
+        common::{clients::activity::Activity, connection::net, text::one_line},
+    },
     clock::Clock,
     error::ErrorKind,
     sync::Mutex,

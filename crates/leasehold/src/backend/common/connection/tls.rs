@@ -12,8 +12,10 @@ pub(crate) use self::{
     stream::{Alerting, handshake},
     verifier::signature_algorithm,
 };
-use super::url::{Url, malformed};
-use crate::backend::Failure;
+use crate::backend::{
+    Failure,
+    common::settings::url::{Url, malformed},
+};
 
 #[cfg(feature = "tls")]
 mod load;

@@ -9,10 +9,9 @@ use percent_encoding::percent_decode_str;
 use super::{
     address::{self, Parts, entries, host_and_port, is_in, is_secret},
     duration::{parse_duration, parse_seconds},
-    password::Password,
     prefix,
 };
-use crate::backend::{Cause, Failure};
+use crate::backend::{Cause, Failure, common::login::password::Password};
 
 /// A URL that is being read. Lists of names are separated by spaces.
 #[derive(Clone)]

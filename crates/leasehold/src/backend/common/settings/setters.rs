@@ -17,13 +17,13 @@ macro_rules! config {
         pub struct Config {
             $($(#[$about])* pub(super) $field: $type,)+
             $($(#[$note])* pub(super) $option: $kind,)+
-            pub(super) password: Option<$crate::backend::common::password::Password>,
+            pub(super) password: Option<$crate::backend::common::login::password::Password>,
             pub(super) connect_timeout: std::time::Duration,
             pub(super) call_timeout: std::time::Duration,
             pub(super) idle_timeout: Option<std::time::Duration>,
             pub(super) acknowledged: $crate::backend::common::warnings::Acknowledged,
             /// That of the store which is opened with it, after `activated`.
-            pub(super) activity: $crate::backend::common::activity::Activity,
+            pub(super) activity: $crate::backend::common::clients::activity::Activity,
             pub(super) placement: $crate::runtime::Placement,
             pub(super) clock: $crate::clock::Clock,
             pub(super) random: $crate::random::Random,
@@ -35,8 +35,8 @@ macro_rules! config {
                     $($field,)+
                     $($option: $default,)+
                     password: None,
-                    connect_timeout: $crate::backend::common::setters::TIMEOUT,
-                    call_timeout: $crate::backend::common::setters::TIMEOUT,
+                    connect_timeout: $crate::backend::common::settings::setters::TIMEOUT,
+                    call_timeout: $crate::backend::common::settings::setters::TIMEOUT,
                     idle_timeout: None,
                     acknowledged: Default::default(),
                     activity: Default::default(),
@@ -49,7 +49,7 @@ macro_rules! config {
             /// Replaces the URL's password, if the client has one of its own.
             pub(crate) fn with_password_source(
                 mut self,
-                password: Option<$crate::backend::common::password::Password>,
+                password: Option<$crate::backend::common::login::password::Password>,
             ) -> Self {
                 self.password = password.or(self.password);
                 self
@@ -77,7 +77,7 @@ let acknowledged = self.acknowledged.clone();
                     self.password = self.password.map(|it| it.called_on(caller));
                 }
                 self.activity =
-                    $crate::backend::common::activity::Activity::new(clock, self.idle_timeout, acknowledged, runtime);
+                    $crate::backend::common::clients::activity::Activity::new(clock, self.idle_timeout, acknowledged, runtime);
                 self
             }
 
@@ -99,7 +99,7 @@ let acknowledged = self.acknowledged.clone();
                 self
             }
 
-            $crate::backend::common::setters::setters!(connect_timeout call_timeout random);
+            $crate::backend::common::settings::setters::setters!(connect_timeout call_timeout random);
         }
 
         impl std::fmt::Debug for Config {
@@ -117,7 +117,7 @@ let acknowledged = self.acknowledged.clone();
 
 /// Setters of a `Config`, over fields of the same names.
 macro_rules! setters {
-    ($($field:ident)+) => { $($crate::backend::common::setters::setters!(@$field);)+ };
+    ($($field:ident)+) => { $($crate::backend::common::settings::setters::setters!(@$field);)+ };
     (@prefix) => {
         /// What the names begin with in the store; by default nothing.
         ///
@@ -185,20 +185,20 @@ macro_rules! setters {
             self
         }
 
-        $crate::backend::common::setters::setters!(password);
+        $crate::backend::common::settings::setters::setters!(password);
     };
     (@password) => {
         /// The password to log in with.
         #[must_use]
         pub fn with_password(mut self, password: impl Into<String>) -> Self {
-            self.password = Some($crate::backend::common::password::Password::fixed(password));
+            self.password = Some($crate::backend::common::login::password::Password::fixed(password));
             self
         }
 
         /// As [`ClientBuilder::password_file`](crate::ClientBuilder::password_file).
         #[must_use]
         pub fn with_password_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-            self.password = Some($crate::backend::common::password::Password::file(path));
+            self.password = Some($crate::backend::common::login::password::Password::file(path));
             self
         }
 
@@ -212,7 +212,7 @@ macro_rules! setters {
             F: Future<Output = Result<String, E>> + Send + 'static,
             E: Into<Box<dyn std::error::Error + Send + Sync>>,
         {
-            self.password = Some($crate::backend::common::password::Password::callback(callback));
+            self.password = Some($crate::backend::common::login::password::Password::callback(callback));
             self
         }
     };

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        common::{files, net},
+        common::{connection::net, login::files},
     },
     clock::Clock,
     sync::Mutex,
