@@ -139,9 +139,10 @@ impl MultiLock {
         let Terms { client, request } = &self.terms;
         let asks = request.asks(Some(client.defaults()))?;
         let shared = &client.driver().shared;
-        let obstacles = shared.obstacles(&asks);
+        let was_releasing = shared.is_releasing(&asks);
         let mut taken = take_at_once(client, &asks).await;
-        if matches!(taken, Ok(Err(_))) && shared.expedite(obstacles, None).await {
+        if matches!(taken, Ok(Err(_))) && was_releasing {
+            Box::pin(shared.expedite(&asks)).await;
             taken = take_at_once(client, &asks).await;
         }
         match taken {

@@ -162,7 +162,7 @@ impl<'a> Acquiring<'a> {
         // calls cannot fill the window, so they skip that timer, which costs tokio a system call.
         let mut wake = timing.timeout;
         if shared.pending.left() > FEW_CALLS {
-            let threshold = admission::threshold(&shared.latency, self.spec.ttl);
+            let threshold = admission::threshold(&shared.latency, self.spec.ttl.get());
             wake = wake.min(timing.sent.after(threshold));
         }
         // A push saves a waiter the rest of the round trip. On a slow store, though, the pushed

@@ -53,17 +53,20 @@ pub(crate) async fn acquire(
     let shared = &driver.shared;
     shared.count_call();
     let telemetry = Telemetry::begin(&spec.name, &shared.settings.meter, shared.clock.now());
-    let mut obstacles = (wait.is_zero()).then(|| shared.obstacles(slice::from_ref(spec)));
+    let specs = slice::from_ref(spec);
+    // Only a try has this, and only for its first refusal.
+    let mut was_releasing = wait.is_zero().then(|| shared.is_releasing(specs));
     let acquired = loop {
         let attempt = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
         let outcome = attempt.await;
-        let (Err(refusal), Some(obstacles)) = (&outcome, obstacles.take()) else {
+        let (Err(refusal), Some(was_releasing)) = (&outcome, was_releasing.take()) else {
             break outcome;
         };
         let is_refused = matches!(refusal.kind(), ErrorKind::Busy | ErrorKind::Conflict);
-        if !is_refused || !shared.expedite(obstacles, refusal.holder()).await {
+        if !(is_refused && (was_releasing || shared.is_releasing_holder(refusal.holder()))) {
             break outcome;
         }
+        Box::pin(shared.expedite(specs)).await;
     };
     acquired.map_err(|error| {
         let error = error.with_lock_name(spec.name.as_str());

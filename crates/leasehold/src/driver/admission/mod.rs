@@ -199,9 +199,9 @@ impl Admission {
 }
 
 /// The `latency` above which a request for a lock with this `ttl` has met a long queue, or hangs.
-pub(super) fn threshold(latency: &Latency, ttl: Ttl) -> Duration {
+pub(super) fn threshold(latency: &Latency, ttl: Duration) -> Duration {
     // A renewal is overdue after a quarter of the TTL, so the distance to the store counts only in part.
-    let delay = (ttl.get() / 16).min(hedge::SLOW);
+    let delay = (ttl / 16).min(hedge::SLOW);
     latency.least().min(delay * 2) + delay
 }
 

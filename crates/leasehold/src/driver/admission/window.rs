@@ -1,21 +1,21 @@
 //! Decides how many attempts to acquire a lock a client may have in flight. It does no I/O.
 //!
-//! The window follows two rules, which are those of delay-based TCP:
+//! The window starts at 64, and follows two rules, which are those of delay-based TCP:
 //!
 //! 1. **Each reply moves it by one**, towards the size at which replies would take a quarter of the
-//!    timeout. That keeps a full store busy, and leaves attempts time to finish.
-//! 2. **It drops to its minimum when attempts time out although the store answers.** The store has to
-//!    work off the abandoned requests, and rule 1 then grows the window again.
+//!    attempts' timeout. That keeps a full store busy, and leaves attempts time to finish.
+//! 2. **It drops to 2 when attempts time out although the store answers.** The store has to work off
+//!    the abandoned requests, and rule 1 then grows the window again.
 //!
-//! Latency alone never takes the window below its initial size, because a client cannot tell a full
-//! store from a slow one that has room. Silence alone never shrinks it, because an outage and a dead
-//! shard are silent too. Each further rule names the case of `tests/load/floors.md` that needs it.
+//! Only rule 2 takes the window from 64 to less, because latency alone cannot tell a full store from a
+//! slow one that has room. Silence alone shrinks nothing, because an outage and a dead shard are
+//! silent too. Each further rule names the case of `tests/load/floors.md` that needs it.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use leasehold_core::{Instant, Name, Ttl};
 
-use super::{FEW_CALLS, INITIAL_WINDOW, MAX_WINDOW, Sample};
+use super::{FEW_CALLS, INITIAL_WINDOW, MAX_WINDOW, Sample, threshold};
 use crate::backend::latency::Latency;
 
 /// So few attempts add no queue to a store, and one that hangs does not stop the client.
@@ -28,20 +28,24 @@ const BARELY_IN_TIME: f64 = 0.85;
 /// store so busy afterwards that every request times out.
 const MAX_HUNG: usize = 4 * INITIAL_WINDOW;
 
-/// An idle client forgets an overload after so long. A backlog can silence a busy one for longer.
+/// An idle client forgets an overload after so long.
 const IDLE: Duration = Duration::from_secs(10);
+
+/// A busy client trusts what it has measured for so long. It outlasts the silence of a long backlog.
+const STALE: Duration = Duration::from_secs(50);
 
 #[derive(Debug)]
 pub(super) struct Window {
     size: usize,
+    /// The attempts that have a permit.
     pub(super) in_flight: usize,
     /// That of the attempts, and of probes that were late.
     latency: Latency,
-    /// When rule 2 last applied.
-    dropped_at: Instant,
+    /// Attempts from before this have met another queue, and say nothing about the present size.
+    measured_since: Instant,
     /// The names whose attempts have timed out since one was last answered.
     timed_out: BTreeSet<Name>,
-    /// How many attempts were slow since an attempt or a renewal was last answered.
+    /// How many attempts have asked for an [excuse](Self::excuse) since the last reply.
     hung: usize,
     /// The shortest TTL among the client's locks, and when that lock ends unless it is renewed.
     shortest_ttl: (Duration, Instant),
@@ -64,7 +68,7 @@ impl Default for Window {
             size: INITIAL_WINDOW,
             in_flight: 0,
             latency: Latency::default(),
-            dropped_at: Instant::ORIGIN,
+            measured_since: Instant::ORIGIN,
             timed_out: BTreeSet::new(),
             hung: 0,
             shortest_ttl: (Duration::MAX, Instant::ORIGIN),
@@ -73,7 +77,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Whether one of so many `waiting` calls may send its attempt.
+    /// Whether one of so many `waiting` calls may send its attempt. A client with few calls always may.
     pub(super) const fn has_room(&self, waiting: usize) -> bool {
         self.in_flight < self.size || self.in_flight + waiting <= FEW_CALLS
     }
@@ -87,7 +91,7 @@ impl Window {
     /// Restores the initial size if nothing has shown an overload for long: because the client was
     /// idle ("burst after an overload"), or its attempts hang ("dead shard after an overload").
     pub(super) fn resume(&mut self, now: impl FnOnce() -> Instant) {
-        let limit = if self.in_flight == 0 { IDLE } else { IDLE * 4 };
+        let limit = if self.in_flight == 0 { IDLE } else { STALE };
         if self.size < INITIAL_WINDOW && now() - self.latency.replied_at() > limit {
             self.size = INITIAL_WINDOW;
         }
@@ -97,23 +101,29 @@ impl Window {
     pub(super) fn answered(&mut self, sample: &Sample, concurrent: usize) {
         self.timed_out.clear();
         self.lease_answered(sample.ttl, sample.ended);
-        // It has met the backlog of the window before the drop ("priority lane, 8 clients").
-        if sample.sent < self.dropped_at {
+        // The backlog from before a drop would pass for a slow store ("priority lane, 8 clients").
+        if sample.sent < self.measured_since {
             return;
         }
-        // The smallest window adds no queue, so this latency is the store's own, even if it is
-        // higher than it used to be ("overload ends, latency 4 s").
-        if self.size == MIN_WINDOW && concurrent <= MIN_WINDOW {
+        let is_throttled = self.size < INITIAL_WINDOW;
+        let smallest = if is_throttled {
+            MIN_WINDOW
+        } else {
+            INITIAL_WINDOW
+        };
+        // The store may have become slower by itself. The latency of the smallest window shows that
+        // ("overload ends, latency 4 s"), but a slightly slower store never makes the window so small.
+        if is_throttled && sample.ended - self.measured_since > STALE {
+            self.measure_afresh(sample.ended);
+        } else if self.size == smallest && concurrent <= smallest {
             self.latency.forget_least();
         }
         self.latency.record(sample.sent, sample.ended);
         // No window makes a slow store fast, so the target leaves room above its own latency.
         let mut target = (sample.budget / 4).max(self.latency.least() * 7 / 4);
-        let mut smallest = MIN_WINDOW;
-        if self.size >= INITIAL_WINDOW {
-            smallest = INITIAL_WINDOW;
-            // A large window must leave a renewal four round trips in its third of the TTL.
-            target = target.min(self.shortest_ttl.0 / 12);
+        if !is_throttled {
+            // The queue of a large window must not make the client's own renewals slow.
+            target = target.min(threshold(&self.latency, self.shortest_ttl.0) * 7 / 8);
         }
         // A full store's latency is proportional to the requests in flight. Adding one favours the
         // clients that have the smaller windows, until all have equal shares.
@@ -140,8 +150,8 @@ impl Window {
         if self.latency.latest() < sample.budget.mul_f64(BARELY_IN_TIME) {
             return Diagnosis::Nothing;
         }
-        (self.size, self.dropped_at) = (MIN_WINDOW, sample.ended);
-        self.latency.forget_least();
+        self.size = MIN_WINDOW;
+        self.measure_afresh(sample.ended);
         Diagnosis::Overload
     }
 
@@ -168,6 +178,11 @@ impl Window {
     pub(super) fn excuse(&mut self, took: Duration) -> bool {
         self.hung = self.hung.saturating_add(1);
         self.hung <= MAX_HUNG && self.latency.latest() <= took / 2
+    }
+
+    fn measure_afresh(&mut self, now: Instant) {
+        self.measured_since = now;
+        self.latency.forget_least();
     }
 }
 

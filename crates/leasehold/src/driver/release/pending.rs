@@ -5,7 +5,7 @@
 //! pending releases of that name, waits briefly for them, and is made once more. Expediting before
 //! the try would spend each release's one chance while the store is still down.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use leasehold_core::{Holder, Instant, Name};
 
@@ -20,9 +20,6 @@ use crate::{
 
 /// For how long a release that is expedited can delay tries.
 const MAX_DELAY: Duration = Duration::from_secs(1);
-
-/// How many releases of one name a try notes.
-const MAX_PER_NAME: usize = 16;
 
 /// The releases and withdrawals that go on in the background, by name and age.
 #[derive(Debug, Default)]
@@ -44,9 +41,6 @@ impl PendingReleases {
     }
 }
 
-/// The releases that may be in the way of one try.
-pub(crate) struct Obstacles(Vec<Arc<LockState>>);
-
 /// Where a release stood when a try expedited it.
 #[derive(Clone, Copy)]
 pub(in crate::driver) struct Expedited {
@@ -58,28 +52,30 @@ pub(in crate::driver) struct Expedited {
 }
 
 impl Shared {
-    /// Call this before the try, because a release may be confirmed while the refusal is on its way.
-    pub(crate) fn obstacles(&self, specs: &[LockSpec]) -> Obstacles {
-        if self.is_forked() {
-            // A thread of the parent may have held the mutex.
-            return Obstacles(Vec::new());
+    /// Whether a release of one of these names is pending. Ask before the try, because that release
+    /// may be confirmed while the refusal is on its way.
+    pub(crate) fn is_releasing(&self, specs: &[LockSpec]) -> bool {
+        // In a forked child, a thread of the parent may have held the mutex.
+        !self.is_forked() && {
+            let pending = self.releases.0.lock();
+            (specs.iter()).any(|it| pending.range(keys(it)).next().is_some())
         }
-        let pending = self.releases.0.lock();
-        let of_name = |spec: &LockSpec| {
-            let range = (spec.name.clone(), 0)..(spec.name.clone(), u64::MAX);
-            let states = pending.range(range).map(|(_, state)| Arc::clone(state));
-            states.take(MAX_PER_NAME)
-        };
-        Obstacles(specs.iter().flat_map(of_name).collect())
     }
 
-    /// After a refusal, expedites `obstacles` and the release of the `holder` that the store has
-    /// named. Returns whether one of them is confirmed now, so that another try may succeed.
-    pub(crate) async fn expedite(&self, obstacles: Obstacles, holder: Option<&Holder>) -> bool {
-        let Obstacles(mut states) = obstacles;
-        let owner = holder.and_then(Holder::owner);
-        let named = owner.and_then(|it| self.registry.get(&it));
-        states.extend(named.filter(|it| it.lock().is_release_pending));
+    /// Whether a refusal's `holder` is this client's, and being released. It can be the grant of the
+    /// same call's first attempt, whose reply was lost.
+    pub(in crate::driver) fn is_releasing_holder(&self, holder: Option<&Holder>) -> bool {
+        let state = (holder.and_then(Holder::owner)).and_then(|it| self.registry.get(&it));
+        state.is_some_and(|it| it.lock().is_release_pending)
+    }
+
+    /// Expedites the pending releases of these names, and waits briefly for them.
+    pub(crate) async fn expedite(&self, specs: &[LockSpec]) {
+        let states = {
+            let pending = self.releases.0.lock();
+            let entries = specs.iter().flat_map(|it| pending.range(keys(it)));
+            Vec::from_iter(entries.map(|it| Arc::clone(it.1)))
+        };
         let until = (self.clock.now()).after(MAX_DELAY.min(self.settings.call_timeout));
         let expedited = Vec::from_iter(states.iter().map(|it| it.expedite(until)));
         for (state, from) in states.iter().zip(expedited) {
@@ -87,19 +83,23 @@ impl Shared {
                 (it.release_attempts > from.attempts || !it.is_release_pending).then_some(())
             };
             let left = from.until - self.clock.now();
-            Box::pin(self.clock.within(left, state.wait_for(has_ended))).await;
+            self.clock.within(left, state.wait_for(has_ended)).await;
         }
-        (states.iter()).any(|it| matches!(it.lock().release, Some(Ok(_))))
     }
+}
+
+fn keys(spec: &LockSpec) -> Range<(Name, u64)> {
+    (spec.name.clone(), 0)..(spec.name.clone(), u64::MAX)
 }
 
 impl LockState {
     /// It works only once, so that refusals cannot bypass the retry budget again and again.
     fn expedite(&self, until: Instant) -> Expedited {
         let mut inner = self.lock();
+        // The first attempt is sent at once anyway, and can fail on a connection that was idle.
         let now = Expedited {
-            copies_sent: inner.copies_sent,
-            attempts: inner.release_attempts,
+            copies_sent: inner.copies_sent.max(1),
+            attempts: inner.release_attempts.max(1),
             until,
         };
         let first = *inner.expedited.get_or_insert(now);

@@ -112,7 +112,10 @@ impl InFlight {
         ttl: Ttl,
         latency: &Latency,
     ) {
-        let (took, threshold) = (span.end - span.start, admission::threshold(latency, ttl));
+        let (took, threshold) = (
+            span.end - span.start,
+            admission::threshold(latency, ttl.get()),
+        );
         let is_prompt = |took| took <= (latency.least().min(threshold) + threshold) / 2;
         let mut window = self.window.lock();
         if answered == Answered::Some {

@@ -64,7 +64,7 @@ async fn every_kind_of_try_follows_the_drops_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
+async fn a_try_waits_for_two_attempts_and_a_second_at_most() {
     for (fault, expected) in [
         (InjectedFault::Unsent, Duration::ZERO),
         (InjectedFault::Swallowed, SECOND),
@@ -78,6 +78,30 @@ async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
             assert_eq!(client.clock().now() - begun, expected, "{fault:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_outlasts_one_failure_of_the_release_that_it_has_overtaken() {
+    for fault in [InjectedFault::Unsent, InjectedFault::Cut] {
+        let store = Shaky::new(&Memory::new());
+        store.plan(Call::Release, fault);
+        let lock = Client::new(store).unwrap().lock("a");
+        drop(lock.acquire().await.unwrap());
+        assert!(lock.try_acquire().await.is_ok(), "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_follows_any_number_of_dropped_readers() {
+    let store = Shaky::new(&Memory::new());
+    let lock = Client::new(store.clone()).unwrap().rw_lock("a");
+    let mut readers = Vec::new();
+    for _ in 0..100 {
+        store.plan(Call::Release, InjectedFault::Unsent);
+        readers.push(lock.read().await.unwrap());
+    }
+    drop(readers);
+    assert!(lock.try_write().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -175,7 +175,7 @@ struct Silences {
 
 impl Silences {
     fn expected(&self, now: Instant) -> Duration {
-        match now - self.long.replied_at() < THRESHOLD * 4 {
+        match self.is_in_series(now) {
             true => self.last.max(self.long.smoothed()),
             false => self.last,
         }
@@ -184,8 +184,15 @@ impl Silences {
     fn record(&mut self, began: Instant, ended: Instant) {
         self.last = ended - began;
         if self.last >= THRESHOLD {
+            if !self.is_in_series(began) {
+                self.long = Latency::default();
+            }
             self.long.record(began, ended);
         }
+    }
+
+    fn is_in_series(&self, now: Instant) -> bool {
+        now - self.long.replied_at() < THRESHOLD * 4
     }
 }
 

@@ -18,9 +18,9 @@ fn time_out(window: &mut Window, second: u64, names: usize) -> Diagnosis {
 
 /// The size that a full window settles at, if `latency` gives the milliseconds for each size.
 fn settle(window: &mut Window, latency: impl Fn(u64) -> u64) -> usize {
-    for second in 100..5000 {
+    for _ in 0..2000 {
         window.in_flight = window.size;
-        window.answered(&attempt(second, latency(window.size as u64)), window.size);
+        window.answered(&attempt(20, latency(window.size as u64)), window.size);
     }
     window.size
 }
@@ -60,35 +60,42 @@ fn a_late_probe_turns_a_silence_into_an_overload() {
 
 #[test]
 fn a_full_store_answers_in_about_a_quarter_of_the_timeout() {
-    assert!((12..=14).contains(&settle(&mut dropped(), |size| size * 100)));
-    let mut window = Window::default();
-    window.answered(&attempt(10, 5), 1);
-    assert!((249..=252).contains(&settle(&mut window, |size| size * 5)));
+    let size = settle(&mut dropped(), |size| size * 100);
+    assert!((12..=14).contains(&size), "{size}");
+}
+
+#[test]
+fn a_large_window_queues_for_less_than_the_shortest_ttl_tolerates() {
+    for (ttl, ends, sizes) in [(30, 99, 480..510), (2, 99, 155..175), (2, 13, 480..510)] {
+        let shortest_ttl = (Duration::from_secs(ttl), attempt(ends, 0).ended);
+        let mut window = Window {
+            shortest_ttl,
+            ..Window::default()
+        };
+        let size = settle(&mut window, |size| size);
+        assert!(sizes.contains(&size), "{size} beside a TTL of {ttl} s");
+    }
 }
 
 #[test]
 fn latency_alone_does_not_shrink_the_initial_window_nor_keep_a_dropped_one_small() {
-    let mut window = Window::default();
-    window.answered(&attempt(10, 5), 1);
-    assert_eq!(settle(&mut window, |_| 4500), INITIAL_WINDOW);
+    assert_eq!(settle(&mut Window::default(), |_| 4500), INITIAL_WINDOW);
     assert_eq!(settle(&mut dropped(), |_| 4500), INITIAL_WINDOW);
 }
 
 #[test]
-fn a_short_ttl_limits_the_growth_until_its_lock_has_ended() {
-    let size = |ends: u64| {
-        let mut window = Window::default();
-        window.answered(&attempt(10, 1), 1);
-        window.shortest_ttl = (Duration::from_millis(2400), attempt(ends, 0).ended);
-        settle(&mut window, |size| size)
-    };
-    assert!((199..=202).contains(&size(9999)));
-    assert!(size(20) > 1200);
+fn a_window_does_not_stay_small_on_a_store_that_has_become_slightly_slower() {
+    let mut window = dropped();
+    settle(&mut window, |size| size * 100);
+    for second in 21..200 {
+        window.answered(&attempt(second, 1500), window.size);
+    }
+    assert_eq!(window.size, INITIAL_WINDOW);
 }
 
 #[test]
 fn an_overload_is_forgotten_once_no_reply_has_shown_it_for_long() {
-    for (second, in_flight, size) in [(15, 0, 2), (25, 0, 64), (25, 2, 2), (55, 2, 64)] {
+    for (second, in_flight, size) in [(15, 0, 2), (25, 0, 64), (25, 2, 2), (65, 2, 64)] {
         let mut window = dropped();
         window.in_flight = in_flight;
         window.resume(|| attempt(second, 0).ended);
