@@ -123,9 +123,9 @@ impl RetryBudget {
         }
         let took = span.end - span.start;
         self.latency.record(span.start, span.end);
-        // The store has room at the latency that the window of attempts aims for, or near its own.
+        // A store that has become slower by itself must still get its retries.
         let own = self.latency.least().min(self.call_timeout / 2);
-        let has_room = took <= (self.call_timeout / 4).max(own * 2);
+        let has_room = took <= hedge::SLOW.max(own * 2);
         let earned = if is_retry && released != Released::NotOurs {
             hedge::SLOW.div_duration_f64(took).min(MAX_EARNED)
         } else if has_room {

@@ -97,9 +97,11 @@ async fn a_try_follows_any_number_of_dropped_readers() {
     let lock = Client::new(store.clone()).unwrap().rw_lock("a");
     let mut readers = Vec::new();
     for _ in 0..100 {
-        store.plan(Call::Release, InjectedFault::Unsent);
         readers.push(lock.read().await.unwrap());
     }
+    // The last release is sent again only after all others have been confirmed.
+    (0..99).for_each(|_| store.plan(Call::Release, InjectedFault::Good));
+    store.plan(Call::Release, InjectedFault::Unsent);
     drop(readers);
     assert!(lock.try_write().await.is_ok());
 }
