@@ -1,4 +1,5 @@
-//! The idle timer of a built-in store.
+//! What every part of one open store shares: its clients, its idle timer, its runtime, and its memory
+//! of refused logins and of warnings.
 //!
 //! A store pauses its background work while its clients are idle. No call depends on that work: each
 //! one resumes it, and the store first repeats the checks that it has skipped.
