@@ -222,7 +222,7 @@ impl Driver {
         } else if sample.is_timeout {
             match admission.update(|it| it.window.timed_out(sample, name)) {
                 Diagnosis::Nothing => {}
-                Diagnosis::Silence => probe::start(self, name, sample.budget),
+                Diagnosis::Silence => probe::start(self, name),
                 Diagnosis::Overload => tracing::debug!(
                     target: "leasehold",
                     "attempts time out although the store answers, so the client sends fewer"

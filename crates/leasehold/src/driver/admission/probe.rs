@@ -13,9 +13,8 @@ use crate::{
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads `name` in the background, unless a probe is in flight or has just begun. Its reply is late
-/// after `budget`.
-pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
+/// Reads `name` in the background, unless a probe is in flight or has just begun.
+pub(super) fn start(driver: &Driver, name: &Name) {
     let Ok(turn) = Arc::clone(&driver.shared.admission.probe).try_lock_owned() else {
         return;
     };
@@ -29,9 +28,7 @@ pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
             let read = shared.backend.inspect(cx, &name);
             if let Some(Ok(_)) = clock.within(TIMEOUT, read).await {
                 let now = clock.now();
-                shared
-                    .admission
-                    .update(|it| it.window.probed(sent, now, budget));
+                shared.admission.update(|it| it.window.probed(sent, now));
             }
             clock.sleep_until(sent.after(hedge::DELAY)).await;
         };

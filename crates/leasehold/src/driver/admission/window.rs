@@ -39,7 +39,7 @@ pub(super) struct Window {
     size: usize,
     /// The attempts that have a permit.
     pub(super) in_flight: usize,
-    /// That of the attempts, and of probes that were late.
+    /// That of the attempts, and of probes that were slower.
     latency: Latency,
     /// Attempts from before this have met another queue, and say nothing about the present size.
     measured_since: Instant,
@@ -156,8 +156,9 @@ impl Window {
     }
 
     /// The store has answered a probe that was `sent` then, so it is alive.
-    pub(super) fn probed(&mut self, sent: Instant, now: Instant, budget: Duration) {
-        if now - sent > budget {
+    pub(super) fn probed(&mut self, sent: Instant, now: Instant) {
+        if now - sent > self.latency.latest() {
+            // Attempts that are sent with too little time never show that the store has become slower.
             self.latency.record(sent, now);
         } else {
             // Reads may bypass the attempts' queue, so a fast one does not show that it is short.

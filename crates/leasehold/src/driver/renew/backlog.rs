@@ -112,10 +112,8 @@ impl InFlight {
         ttl: Ttl,
         latency: &Latency,
     ) {
-        let (took, threshold) = (
-            span.end - span.start,
-            admission::threshold(latency, ttl.get()),
-        );
+        let took = span.end - span.start;
+        let threshold = admission::threshold(latency, ttl.get());
         let is_prompt = |took| took <= (latency.least().min(threshold) + threshold) / 2;
         let mut window = self.window.lock();
         if answered == Answered::Some {
@@ -126,9 +124,7 @@ impl InFlight {
         let is_overtaken = latency.replied_at() > span.start && is_prompt(latency.latest());
         let hangs =
             answered != Answered::All && (is_overtaken || span.start < window.excused_until);
-        let Window {
-            size, in_flight, ..
-        } = *window;
+        let (size, in_flight) = (window.size, window.in_flight);
         let size = if is_prompt(took) && in_flight >= size {
             size + self.count
         } else if took > threshold && !hangs {

@@ -52,9 +52,20 @@ fn a_late_probe_turns_a_silence_into_an_overload() {
     for (millis, expected) in [(100, Diagnosis::Nothing), (9000, Diagnosis::Overload)] {
         let (mut window, probe) = (Window::default(), attempt(20, millis));
         assert_eq!(time_out(&mut window, 10, 99), Diagnosis::Silence);
-        window.probed(probe.sent, probe.ended, BUDGET);
+        window.probed(probe.sent, probe.ended);
         let name = Name::new("next").unwrap();
         assert_eq!(window.timed_out(&attempt(21, 5000), &name), expected);
+    }
+}
+
+#[test]
+fn a_probe_can_only_raise_the_time_that_a_call_needs() {
+    let mut window = Window::default();
+    window.answered(&attempt(10, 500), 1);
+    for (millis, needed) in [(100, 1500), (2000, 6000), (100, 6000)] {
+        let probe = attempt(20, millis);
+        window.probed(probe.sent, probe.ended);
+        assert_eq!(window.time_needed().as_millis(), needed);
     }
 }
 
