@@ -156,7 +156,7 @@ impl Scope {
 
     /// The deep tier's simulation is CPU-bound, so it gets an optimised build.
     pub(super) fn needs_optimised_simulation(&self) -> bool {
-        self.tier == Tier::Deep && self.runs(SIMULATION)
+        self.sets.contains(&Set::Soak) && self.runs(SIMULATION)
     }
 
     /// Whether any test of `program` may run.

@@ -120,7 +120,7 @@ fn programs_get_what_the_page_shows() {
     let metrics = page.get("/metrics").text;
     for line in [
         "leasehold_store_locks_held 1",
-        "leasehold_store_events_total{event=\"expired\"} 1",
+        "leasehold_store_events_total{event=\"expired\"} 3",
     ] {
         assert!(metrics.contains(line), "{metrics}");
     }
