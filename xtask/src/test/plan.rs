@@ -75,15 +75,17 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     })
 }
 
-fn threads(scope: &Scope, program: &str) -> usize {
+fn threads(scope: &Scope, run: &Run) -> usize {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let is_one_of = |programs: &[&str]| programs.iter().any(|it| program.ends_with(it));
+    let is_one_of = |programs: &[&str]| programs.iter().any(|it| run.name.ends_with(it));
     let is_package = is_one_of(&["--test packages", "--test applications"]);
     match scope.tier {
         // The stores' short tests wait the most, and would run on alone at the end.
         Tier::Quick | Tier::Short if is_one_of(&[LONGEST[0]]) => 3 * cores,
         // Each of these builds from source, on all cores.
         _ if is_package && scope.sets == [Set::Release] => 1,
+        // Each of these needs about a tenth of a core, or less.
+        Tier::Slow if is_one_of(&[CONFORMANCE]) || run.filters == ["conditions::"] => 6 * cores,
         // The packages' slow tests compile and start frameworks, and the others mostly wait.
         Tier::Slow if !is_package => 4 * cores,
         _ => 2 * cores,
@@ -142,7 +144,7 @@ impl Run {
 
     fn set_variables(&mut self, scope: &Scope) {
         if env::var_os(THREADS).is_none() {
-            let threads = threads(scope, &self.name);
+            let threads = threads(scope, self);
             self.command.env(THREADS, threads.to_string());
         }
         if let Some((variable, value)) = scope.variable {
