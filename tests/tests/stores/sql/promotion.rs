@@ -15,6 +15,7 @@ use leasehold_testkit::{
 use leasehold_tests::chaos::{Actors, Workload, now};
 use tokio::{
     runtime::Runtime,
+    sync::Semaphore,
     task::block_in_place,
     time::{Instant, timeout},
 };
@@ -53,9 +54,14 @@ const HAND_OVERS: Workload = Workload {
     ..WORKLOAD
 };
 
+/// A scenario has six servers and many processes. More of them at once overload a small machine, so
+/// that a switchover can outlast the actors' wait.
+static TURNS: Semaphore = Semaphore::const_new(2);
+
 /// Runs a scenario on all deployments at once, each in a thread with its name.
 macro_rules! on_each_deployment {
     ($scenario:ident) => {
+        let _turn = leasehold::blocking::block_on($crate::sql::promotion::TURNS.acquire());
         thread::scope(|scope| {
             spawn(scope, "PostgreSQL", $scenario::<Postgres<false>>);
             spawn(scope, "PgBouncer", $scenario::<Postgres<true>>);
@@ -237,7 +243,9 @@ async fn run<S: Replicated>(
     progress(&mut actors);
     for _ in 0..faults {
         servers.add_standby().await;
+        let begun = Instant::now();
         fault(&mut servers, &mut actors).await;
+        eprintln!("the fault took {:.1?}", begun.elapsed());
         progress(&mut actors);
     }
     block_in_place(|| check_history(actors))
