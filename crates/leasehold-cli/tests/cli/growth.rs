@@ -1,6 +1,13 @@
 //! What commands cost with many jobs and names. The tests count requests and bytes, and time nothing.
 
-use std::{collections::BTreeSet, fs, io::Read, process::Stdio, time::UNIX_EPOCH};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::Read,
+    process::Stdio,
+    thread,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
 
 use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 use nix::unistd::Pid;
@@ -65,19 +72,22 @@ fn serve_needs_at_most_three_times_the_memory_of_list() {
     server.cli(&["EVAL", copy, "0"]);
     // It has done its work when it prints, and then waits for the pipe to be read.
     let mut list = store
-        .command(["list"])
+        .command(["list", "--call-timeout", "5m"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     list.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     let listed = peak_memory(Pid::from_raw(list.id().cast_signed()));
     list.kill().and(list.wait()).unwrap();
-    let page = Page::start(store, &[]);
+    let page = Page::start(store, &["--call-timeout", "5m"]);
     // A later poll is in memory together with the one before it.
     hold("second");
-    wait_until("the next poll", || {
-        page.json("/api/lock?name=second")["held"] == true
-    });
+    // `serve` pauses in proportion to a poll's cost, so on a busy machine this takes minutes.
+    let begun = Instant::now();
+    while page.json("/api/lock?name=second")["held"] != true {
+        assert!(begun.elapsed().as_secs() < 600, "there is no next poll");
+        thread::sleep(Duration::from_millis(200));
+    }
     let served = peak_memory(page.server.pid());
     eprintln!("list: {listed} KiB, serve: {served} KiB");
     assert!(served <= 3 * listed);
