@@ -17,13 +17,10 @@ use leasehold_testkit::{
     servers::{Data, RedisCluster, RedisServer, SentinelSet},
     sim::dice::Dice,
 };
-use leasehold_tests::{
-    chaos::{Actors, Workload, now},
-    is_deep,
-};
+use leasehold_tests::chaos::{Actors, Workload, now};
 
 use super::rollbacks::check_history_except;
-use crate::common::ACTOR;
+use crate::common::{ACTOR, rounds};
 
 /// All names are in one slot of a cluster, and have the default TTL.
 const HOLDERS: Workload = Workload {
@@ -176,7 +173,7 @@ fn crash_repeatedly(permissions: &[&str], data: Data) {
     let url = format!("redis://app:secret@{}", server.address());
     let mut actors = Actors::start_with(ACTOR, &url, HOLDERS, Dice::new(now()));
     progress(&mut actors, 5);
-    for _ in 0..if is_deep() { 30 } else { 8 } {
+    for _ in 0..rounds(8, 30) {
         server.cli(&["SAVE"]);
         progress(&mut actors, 3);
         server.kill();
@@ -210,7 +207,7 @@ fn no_holder_is_stopped_or_joined_without_info() {
 fn fail_over_repeatedly(url: &str, mut fail_over: impl FnMut() + Send) {
     let mut actors = Actors::start_with(ACTOR, url, LONG_HOLDERS, Dice::new(now()));
     let mut outages = Vec::new();
-    for _ in 0..if is_deep() { 10 } else { 3 } {
+    for _ in 0..rounds(3, 10) {
         progress(&mut actors, 2);
         let began = now();
         thread::scope(|scope| {
