@@ -41,7 +41,8 @@ pub const MIN_HOLD: Duration = Duration::from_secs(3);
 pub struct Workload<'a> {
     /// The locks. Names that begin with `rw` are read-write locks, those with `pool` semaphores.
     /// With timed holds, those with `leader` are elections, and `a+b` is a multi-lock. Those with
-    /// `kept` have a [`MIN_HOLD`], and those with `lease` are handed over and adopted.
+    /// `kept` have a [`MIN_HOLD`], and those with `lease` are handed over and adopted. `a|b` is any one
+    /// of these, and `rate` a rate limit. Some calls for those two are cancelled.
     pub names: &'a [&'a str],
     /// The number of processes.
     pub processes: usize,

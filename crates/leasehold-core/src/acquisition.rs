@@ -16,7 +16,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::{
-    Attempt, FencingToken, Grant, Instant, Renewed, Request, Ttl, Wait,
+    Attempt, FencingToken, Grant, Instant, Mode, Renewed, Request, Ttl, Wait,
     backoff::{Backoff, jittered},
     validity::{self, Drift},
 };
@@ -194,10 +194,13 @@ impl Acquisition {
     }
 
     /// [`call`](Self::call) for `request`. If the store `keeps_holds`, a waiter queues without its
-    /// minimum hold: otherwise a hand-off to a dead process would block the name for all of it.
+    /// minimum hold: otherwise a hand-off to a dead process would block the name for all of it. A
+    /// rate limit whose window ends within a hand-off's lease is spared that second request.
     pub fn prepare(&mut self, now: Instant, request: &mut Request, keeps_holds: bool) {
         request.wait = self.call(now).filter(|_| !self.starts_min_hold());
-        let defers = |_: &mut _| keeps_holds && request.wait.is_some();
+        let is_permit = matches!(request.mode, Mode::Permit { .. });
+        let is_brief = |hold| is_permit && hold <= handed_over(request.ttl).get();
+        let defers = |hold: &mut _| keeps_holds && request.wait.is_some() && !is_brief(*hold);
         if request.min_hold.take_if(defers).is_some() {
             self.min_hold = MinHold::Owed;
         }

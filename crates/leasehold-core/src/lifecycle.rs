@@ -8,7 +8,7 @@
 //!
 //! ARCHITECTURE.md has the state diagram, and `model/` checks every sequence of events.
 
-use core::mem;
+use core::{mem, time::Duration};
 
 use crate::{
     FencingToken, Grant, Instant, Mode, Reclaim, Renewed, Ttl,
@@ -412,6 +412,19 @@ impl Lifecycle {
         })
     }
 
+    /// The minimum hold that a release or a hand-over carries at `now`.
+    ///
+    /// For a permit it is what is left, because a rate limit must count from when the grant arrived
+    /// here. The store may have made it much earlier, in a hand-off.
+    #[must_use]
+    pub fn carried_hold(&self, now: Instant) -> Option<Duration> {
+        let hold = self.terms.min_hold?;
+        if !matches!(self.terms.mode, Mode::Permit { .. }) || self.token == FencingToken::MAX {
+            return Some(hold);
+        }
+        Some(self.lease.granted_at().after(hold) - now).filter(|it| !it.is_zero())
+    }
+
     /// The notifications that a waiter has not read.
     pub const fn inbox(&mut self) -> &mut Inbox {
         &mut self.inbox
@@ -423,7 +436,7 @@ impl Lifecycle {
         self.phase
     }
 
-    /// The current mode, and the minimum hold that a release or a hand-over carries.
+    /// The current mode and minimum hold.
     #[must_use]
     pub const fn terms(&self) -> &Terms {
         &self.terms

@@ -139,6 +139,24 @@ impl Holder {
             HolderKind::Foreign | HolderKind::WrongType => None,
         }
     }
+
+    /// The [owner](Self::owner)'s label, which may be empty: untrusted text.
+    #[must_use]
+    pub fn label(&self) -> Option<String> {
+        self.owner().map(|it| it.label())
+    }
+
+    /// The [owner](Self::owner)'s host name: untrusted text.
+    #[must_use]
+    pub fn host(&self) -> Option<String> {
+        self.owner().map(|it| it.host())
+    }
+
+    /// The [owner](Self::owner)'s process id.
+    #[must_use]
+    pub fn pid(&self) -> Option<u32> {
+        self.owner().map(|it| it.pid())
+    }
 }
 
 /// Who it is, in words: `process 7 on web-1 (deploy)`.

@@ -136,7 +136,17 @@ impl Error {
     /// The same error, for work that ran to its end all the same.
     pub(crate) fn after_finished_work(mut self) -> Self {
         self.0.work_finished = true;
-        self.0.message.push_str(", but the work had finished");
+        self.with_remark(", but the work had finished")
+    }
+
+    /// Continues the message.
+    pub(crate) fn with_remark(mut self, remark: &str) -> Self {
+        self.0.message.push_str(remark);
+        self
+    }
+
+    pub(crate) const fn with_cause(mut self, cause: Cause) -> Self {
+        self.0.cause = Some(cause);
         self
     }
 

@@ -28,6 +28,8 @@
 //! | mutex | [`Client::lock`] |
 //! | read-write lock | [`Client::rw_lock`] |
 //! | semaphore | [`Client::semaphore`] |
+//! | rate limit | [`Semaphore::with_min_hold`] |
+//! | any one of several names | [`Client::lock_any`] |
 //! | multi-lock: all names or none | [`Client::lock_all`] |
 //! | leader election | [`Client::election`] |
 //! | a scheduled job that runs on one of many hosts | `Lock::cron`; [`Lock::once_per`] with [`OncePer::run_fallible`] |
@@ -96,6 +98,7 @@ pub mod clock;
 pub mod fence;
 pub mod random;
 
+mod any_lock;
 mod builder;
 mod client;
 mod connect;
@@ -126,6 +129,7 @@ mod terms;
 mod variables;
 mod wait;
 
+pub use any_lock::AnyLock;
 pub use builder::ClientBuilder;
 pub use client::Client;
 pub use election::{Election, Leader, Leadership, Observe};

@@ -17,8 +17,10 @@ pub(crate) const MAX_VALUE: usize = 4096;
 /// [`Client::acquire`](crate::Client::acquire). A setting left `None` takes the client's default.
 #[derive(Clone, Debug)]
 pub struct LockRequest {
-    /// Sorted and unique.
+    /// Sorted.
     names: Vec<Result<Name, NameError>>,
+    /// One of the names is enough.
+    pub(crate) is_any: bool,
     /// Exclusive (the default), read, or semaphore permits.
     pub mode: Mode,
     /// See [`Lock::with_wait`](crate::Lock::with_wait).
@@ -73,11 +75,19 @@ impl Defaults {
 impl LockRequest {
     /// Requests exclusive locks on all of `names`. Duplicates count once.
     pub fn new(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let mut request = Self::any(names);
+        request.names.dedup_by(|a, b| text(a) == text(b));
+        request.is_any = false;
+        request
+    }
+
+    /// Requests an exclusive lock on [any one](crate::Client::lock_any) of `names`.
+    pub fn any(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mut names: Vec<_> = names.into_iter().map(|it| Name::new(it.into())).collect();
         names.sort_unstable_by(|a, b| text(a).cmp(text(b)));
-        names.dedup_by(|a, b| text(a) == text(b));
         Self {
             names,
+            is_any: true,
             mode: Mode::Exclusive,
             wait: None,
             ttl: None,
@@ -114,10 +124,15 @@ impl LockRequest {
         if self.confirm_expiry && count > 1 {
             return invalid("cannot combine several names with confirming an expiry");
         }
+        if let Some([name, _]) = self.names.array_windows().find(|[a, b]| text(a) == text(b)) {
+            return invalid(format!("the name {:?} is given twice", text(name)));
+        }
+        let is_permit = matches!(self.mode, Mode::Permit { .. });
+        let takes_hold = (self.is_any || is_permit) && !self.confirm_expiry;
         let features = [
             (self.mode.is_shared(), "a read lock or semaphore"),
-            (count > 1, "several names"),
-            (self.min_hold.is_some(), "a minimum hold"),
+            (count > 1 || self.is_any, "several names"),
+            (self.min_hold.is_some() && !takes_hold, "a minimum hold"),
             (self.leader_value.is_some(), "an election"),
         ];
         let mut used = features.iter().filter(|(is_used, _)| *is_used);
@@ -157,6 +172,7 @@ impl LockRequest {
             renew: renew.unwrap_or_default(),
             min_hold: self.min_hold.filter(|span| !span.is_zero()),
             crash_hold: None,
+            hold_turn: None,
             needs_full_ttl: self.leader_value.is_some(),
             label: match (self.label.as_deref(), defaults) {
                 (None, Some(defaults)) => defaults.label.clone(),

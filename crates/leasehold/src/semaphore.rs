@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use leasehold_core::Mode;
 
 use crate::{
@@ -52,6 +54,28 @@ impl Semaphore {
     #[must_use]
     pub const fn permits(&self) -> u32 {
         self.permits
+    }
+
+    /// Keeps each permit taken for at least this long after its grant, also after a release. That
+    /// makes a rate limit: no window of this length has more grants than there are permits.
+    ///
+    /// A permit also counts while its work runs. A caller without this setting is not limited.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// # let client = leasehold::Client::connect("memory:").await?;
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let mails = client.semaphore("mails", 2).with_min_hold(minute);
+    /// mails.acquire().await?.release().await?;
+    /// mails.acquire().await?.release().await?;
+    /// assert!(mails.try_acquire().await.is_err());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub const fn with_min_hold(mut self, span: Duration) -> Self {
+        self.terms.request.min_hold = Some(span);
+        self
     }
 
     /// Acquires one permit, waiting its turn as long as [`with_wait`](Self::with_wait) says.

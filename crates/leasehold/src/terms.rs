@@ -113,8 +113,8 @@ macro_rules! terms {
             ///
             /// With any other limit, the call returns within 3 seconds of its end, or within 4 if
             /// the lock has a minimum hold. That does not cover a first call that still has to
-            /// connect, or the request in which an election announces its leader. A multi-lock can
-            /// take longer while the store answers reads, even if it cannot write.
+            /// connect, or the request in which an election announces its leader. A call on several
+            /// names can take longer while the store answers reads, even if it cannot write.
             pub const fn with_wait(mut self, limit: std::time::Duration) -> Self {
                 self.terms.request.wait = Some(limit);
                 self

@@ -9,6 +9,8 @@ use crate::{
     request::LockRequest,
 };
 
+pub(crate) mod budget;
+
 /// The shortest default wait, before its jitter.
 const DEFAULT: Duration = Duration::from_secs(30);
 

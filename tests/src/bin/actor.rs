@@ -11,7 +11,7 @@
 //! A name that begins with `rw` is read and written, one that begins with `pool` has three permits,
 //! any other is a lock. Unless the calls are mixed, one that begins with `leader` is an election, and
 //! `a+b` is a multi-lock. One that begins with `kept` has a minimum hold, and one with `lease` is
-//! handed over and adopted.
+//! handed over and adopted. `a|b` is any one of these, and `rate` allows three grants a second.
 
 #![allow(clippy::print_stdout)] // answering on stdout is this program's work
 
@@ -27,6 +27,7 @@ use std::{
 
 use leasehold::{Client, Guard, LockRequest, Mode, Renew, backend};
 use leasehold_testkit::{
+    conformance::client_rate::arrival,
     history::{History, What},
     sim::{cancel::drop_after, dice::Dice, noted::Noted},
 };
@@ -124,6 +125,10 @@ impl Task {
             let is_request = name.contains('+') || name.starts_with("leader");
             if let (true, Some(most)) = (is_request, self.hold_ms) {
                 grants += u64::from(self.hold_request(&name, most).await);
+                continue;
+            }
+            if let (true, Some(most)) = (name.contains('|') || name == "rate", self.hold_ms) {
+                grants += u64::from(self.hold_turn(&name, most).await.is_some());
                 continue;
             }
             let renewed = self.hold_ms.is_some() || self.dice.chance(800);
@@ -299,6 +304,38 @@ impl Task {
         });
         held.release().await.unwrap_or_else(|error| report(&error));
         true
+    }
+
+    /// Holds any one of `names`, or a permit of the rate limit, unless the call is cancelled. In the
+    /// history, that permit lasts for its window, so the checker counts the grants in each.
+    async fn hold_turn(&self, names: &str, most: u64) -> Option<()> {
+        const WINDOW: Duration = Duration::from_secs(1);
+        let (clock, mut request) = (self.client.clock(), LockRequest::any(names.split('|')));
+        if names == "rate" {
+            request = LockRequest::new([names]);
+            (request.mode, request.min_hold) = (Mode::permits(3, 1).ok()?, Some(WINDOW));
+        }
+        (request.ttl, request.wait) = (Some(self.ttl), Some(LONG));
+        let polls = self.dice.pick(&[2, 5, 9, u32::MAX, u32::MAX, u32::MAX]);
+        let call = drop_after(self.client.acquire(&request), polls);
+        let (arrived, held) = arrival(&clock, call).await;
+        let held = held?.inspect_err(report).ok()?;
+        let guard = &held.guards()[0];
+        let window = request.min_hold.map(|it| arrived.after(it * 99 / 100));
+        let end = window.unwrap_or(guard.deadline()).min(guard.deadline());
+        self.note(What::Asked {
+            name: guard.name().to_string(),
+            manner: request.mode.into(),
+            renewed: false,
+        });
+        let (token, deadline) = (guard.fencing_token().get(), end.as_nanos());
+        self.note(What::Granted { token, deadline });
+        sleep(self.dice.millis(most)).await;
+        if window.is_none() {
+            self.note(What::Release { deadline });
+        }
+        held.release().await.unwrap_or_else(|error| report(&error));
+        Some(())
     }
 
     fn note(&self, what: What) {

@@ -135,6 +135,7 @@ impl Entry {
     }
 
     /// Gives up what `owner` has: the lock, a place in the queue, or both; then serves the queue.
+    /// A permit's `min_hold` counts from now, and any other from the grant.
     pub fn release(
         &mut self,
         owner: &Owner,
@@ -147,9 +148,12 @@ impl Entry {
             None => Released::NotOurs,
             Some(at) => {
                 let member = &mut self.members[at];
-                // Never longer than the minimum from now, should the clock have gone back.
-                let until =
-                    end_of_hold(member.granted, min_hold).min(end_of_hold(turn.now, min_hold));
+                let since = match member.mode {
+                    Mode::Permit { .. } => turn.now,
+                    // The clock may have gone back.
+                    _ => member.granted.min(turn.now),
+                };
+                let until = end_of_hold(since, min_hold);
                 if until > turn.now {
                     member.keep(until);
                     Released::Kept

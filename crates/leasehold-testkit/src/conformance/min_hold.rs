@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, CallContext, HolderKind, Released, Renewed, Request},
+    backend::{Attempt, Backend, CallContext, HolderKind, Mode, Released, Renewed, Request},
 };
 use tokio::time::Instant;
 
@@ -215,4 +215,23 @@ pub async fn a_waiter_is_served_after_the_minimum(store: &Store) {
         .await
         .unwrap();
     waiter.granted_within(&wait, SOON).await;
+}
+
+/// The release of a permit carries what is left of its hold, however old the permit is.
+pub async fn a_permit_s_minimum_counts_from_its_release(store: &Store) {
+    let peer = Peer::join(store).await;
+    if !supported(&peer).await {
+        return;
+    }
+    let mut request = brief(&peer, "rate");
+    request.mode = Mode::permits(2, 1).unwrap();
+    let lease = peer.granted(&request).await;
+    tokio::time::sleep(MIN_HOLD / 2).await;
+    let (begun, rest) = (Instant::now(), MIN_HOLD / 3);
+    let release =
+        (peer.backend).release(CallContext::NORMAL, &lease.name, &lease.owner, Some(rest));
+    assert_eq!(release.await.unwrap(), Released::Kept);
+    let writer = super::peer::request("rate", &peer.owner());
+    peer.granted_within(&writer, SOON).await;
+    assert!(begun.elapsed() >= rest, "free after {:?}", begun.elapsed());
 }

@@ -88,6 +88,7 @@ register! {
         a_holder_can_add_a_minimum_of_weeks
         renewals_do_not_restart_the_minimum
         a_waiter_is_served_after_the_minimum
+        a_permit_s_minimum_counts_from_its_release
     }
     detach {
         a_detached_lease_outlives_its_client
@@ -190,6 +191,16 @@ register! {
         b33_a_duplicate_counts_once
         b33_one_lost_is_all_lost
         b33_giving_up_leaves_nothing
+    }
+    client_any {
+        a_call_gets_whichever_name_is_free
+        a_waiter_is_in_eight_queues_and_finds_any_other_name
+        only_the_name_that_a_call_gets_has_its_minimum_hold
+        sixteen_callers_keep_four_names_busy
+    }
+    client_rate {
+        no_window_has_more_grants_than_permits
+        a_waiter_with_another_limit_is_told_so
     }
     client_election {
         a_leader_is_observed

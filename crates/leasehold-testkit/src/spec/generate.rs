@@ -226,16 +226,21 @@ impl Generator {
             span,
             ..Step::default()
         };
-        if step.is_multi() {
+        if step.is_multi() && dice.chance(500) {
             return step;
         }
-        step.kind = dice.pick(&self.kinds);
+        step.kind = match step.is_multi() {
+            true => Kind::Any,
+            false => dice.pick(&self.kinds),
+        };
+        if step.kind == Kind::Permit {
+            (step.weight, step.limit) = dice.pick(&[(1, 2), (1, 2), (2, 2), (1, 3)]);
+        }
         match step.kind {
-            Kind::Mutex if dice.chance(250) => step.hold = dice.pick(durations.holds),
-            Kind::Mutex | Kind::Read => {}
-            Kind::Permit => {
-                (step.weight, step.limit) = dice.pick(&[(1, 2), (1, 2), (2, 2), (1, 3)])
+            Kind::Mutex | Kind::Any | Kind::Permit if dice.chance(250) => {
+                step.hold = dice.pick(durations.holds);
             }
+            Kind::Mutex | Kind::Any | Kind::Permit | Kind::Read => {}
             Kind::Leader => step.value = format!("v{}", self.left),
             Kind::Job | Kind::RetriedJob => {
                 (step.hold, step.wait) = (dice.pick(durations.holds), 0)

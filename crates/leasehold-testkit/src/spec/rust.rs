@@ -120,12 +120,16 @@ impl Rust {
                 let lock = configure!(client.lock(name), step).with_min_hold(hold);
                 take!(step, lock.acquire / try_acquire()).map(one)
             }
+            Kind::Any => {
+                let any = configure!(client.lock_any(step.names()), step).with_min_hold(hold);
+                take!(step, any.acquire / try_acquire()).map(one)
+            }
             Kind::Read => {
                 let lock = configure!(client.rw_lock(name), step);
                 take!(step, lock.read / try_read()).map(one)
             }
             Kind::Permit => {
-                let pool = configure!(client.semaphore(name, step.limit), step);
+                let pool = configure!(client.semaphore(name, step.limit), step).with_min_hold(hold);
                 take!(step, pool.acquire_many / try_acquire_many(step.weight)).map(one)
             }
             Kind::Leader => {
@@ -138,7 +142,7 @@ impl Rust {
                 job.call().await?.into_run().map(Handle::Job)
             }
         };
-        Ok(handle.map_or(Reply::Declined, |it| self.keep(step.lock, it)))
+        Ok(handle.map_or(Reply::Declined, |it| self.keep(step, it)))
     }
 
     /// The calls that take a guard by value.
@@ -146,7 +150,7 @@ impl Rust {
         match (step.call, handle) {
             (Call::Drop, _) => {}
             (Call::Downgrade, Handle::One(guard)) => {
-                return Ok(self.keep(step.lock, Handle::One(guard.downgrade().await?)));
+                return Ok(self.keep(step, Handle::One(guard.downgrade().await?)));
             }
             (Call::IntoLease, Handle::One(guard)) => {
                 return Ok(Reply::Lease(guard.into_lease().await?.to_string()));
@@ -174,7 +178,7 @@ impl Rust {
         Ok(match step.call {
             Call::Adopt => {
                 let guard = client.adopt_with(value.parse()?, policy(step)).await?;
-                self.keep(step.lock, Handle::One(guard))
+                self.keep(step, Handle::One(guard))
             }
             Call::Renew => {
                 let ttl = Duration::from_millis(step.ttl);
@@ -196,13 +200,17 @@ impl Rust {
         })
     }
 
-    fn keep(&self, lock: usize, handle: Handle) -> Reply {
+    fn keep(&self, step: &Step, handle: Handle) -> Reply {
         let guards = handle.guards();
+        let token = |name| {
+            let guard = guards.iter().find(|it| it.name().as_str() == name);
+            guard.map_or(0, |it| it.fencing_token().get())
+        };
         let reply = Reply::Granted {
-            tokens: guards.iter().map(|it| it.fencing_token().get()).collect(),
+            tokens: step.names().map(token).collect(),
             ttl: millis(guards[0].ttl().get()),
         };
-        self.slot(lock, |it| it.handle.replace(Arc::new(handle)));
+        self.slot(step.lock, |it| it.handle.replace(Arc::new(handle)));
         reply
     }
 

@@ -144,6 +144,8 @@ impl Call {
 pub(super) enum Kind {
     #[default]
     Mutex,
+    /// Any one of several names.
+    Any,
     Read,
     Permit,
     Leader,
@@ -190,7 +192,7 @@ impl Step {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
     Done,
-    /// A guard, with the token of each name.
+    /// A guard, with the token of each name, or zero for one that it does not have.
     Granted {
         tokens: Vec<u64>,
         ttl: Ms,

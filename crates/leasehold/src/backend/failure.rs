@@ -26,6 +26,8 @@ pub enum Cause {
     MissingPassword,
     /// The user is logged in, and lacks a permission.
     MissingPermission,
+    /// The name is held as a semaphore or read lock that this caller cannot join.
+    OtherLimit,
     /// The server's memory is full.
     OutOfMemory,
     /// The server is a replica, or read-only.

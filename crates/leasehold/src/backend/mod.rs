@@ -165,7 +165,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Behaviour:
     /// - the owner is compared in the store, in the same step
     /// - the first waiters that fit are granted in the same step, and told by an event
-    /// - with `min_hold`, the name stays taken until that long after the grant
+    /// - with `min_hold`, the name stays taken until that long after the grant; a permit stays taken
+    ///   for that long from now, because the client sends what is left of its hold
     /// - may be repeated any number of times
     fn release<'a>(
         &'a self,

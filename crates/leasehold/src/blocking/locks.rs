@@ -28,7 +28,7 @@ macro_rules! lock_types {
         }
     )+};
 }
-lock_types!(Lock, RwLock, Semaphore, MultiLock, Election);
+lock_types!(Lock, RwLock, Semaphore, MultiLock, AnyLock, Election);
 
 wrapper! { #[derive(Clone)] #[must_use = "a job does nothing until it is run"] OncePer }
 
@@ -183,6 +183,7 @@ impl Semaphore {
         self.0.permits()
     }
 
+    forward! { Semaphore: fn with_min_hold(self, span: Duration) -> Self; }
     forward! { Semaphore:
         async fn acquire(&self) -> Guard => Guard;
         async fn try_acquire(&self) -> Guard => Guard;
@@ -195,6 +196,14 @@ impl MultiLock {
     forward! { MultiLock:
         async fn acquire(&self) -> MultiGuard => MultiGuard;
         async fn try_acquire(&self) -> MultiGuard => MultiGuard;
+    }
+}
+
+impl AnyLock {
+    forward! { AnyLock: fn with_min_hold(self, span: Duration) -> Self; }
+    forward! { AnyLock:
+        async fn acquire(&self) -> Guard => Guard;
+        async fn try_acquire(&self) -> Guard => Guard;
     }
 }
 

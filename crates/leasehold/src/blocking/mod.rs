@@ -41,7 +41,7 @@ mod tests;
 
 pub use self::{
     guard::{Guard, Leadership, MultiGuard},
-    locks::{Election, Lock, MultiLock, OncePer, RwLock, Semaphore},
+    locks::{AnyLock, Election, Lock, MultiLock, OncePer, RwLock, Semaphore},
     wrap::block_on,
 };
 // For the Python and Node.js packages, which check for a fork on every call.
@@ -85,6 +85,11 @@ impl Client {
     /// All of these locks or none, under one guard.
     pub fn lock_all<I: IntoIterator<Item = S>, S: Into<String>>(&self, names: I) -> MultiLock {
         MultiLock(self.0.lock_all(names))
+    }
+
+    /// Any one of these locks.
+    pub fn lock_any(&self, names: impl IntoIterator<Item = impl Into<String>>) -> AnyLock {
+        AnyLock(self.0.lock_any(names))
     }
 
     /// Checks the store for unsafe settings, and tests a lock.

@@ -37,6 +37,7 @@ pub(super) async fn take(driver: &Arc<Driver>, lease: &Lease) -> Result<Caller> 
         renew: Renew::default(),
         min_hold: None,
         crash_hold: None,
+        hold_turn: None,
         needs_full_ttl: true,
         label: Label::default(),
     };

@@ -27,7 +27,7 @@ pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
             mode: lifecycle.terms().mode,
             token: lifecycle.token(),
             ttl: lifecycle.lease().ttl(),
-            min_hold: lifecycle.terms().min_hold,
+            min_hold: lifecycle.carried_hold(guard.driver.shared.clock.now()),
         }
     };
     if let Some(marker) = marker {

@@ -11,3 +11,4 @@ pub(crate) mod chaos;
 mod network;
 mod shared;
 mod stall;
+mod turns;

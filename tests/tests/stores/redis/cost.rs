@@ -172,6 +172,20 @@ async fn a_semaphore_does_not_read_its_holders_once_they_have_one_permit_each() 
     assert_eq!(calls_of(&server, &["zrange"]), before);
 }
 
+#[tokio::test]
+async fn a_rate_limit_does_not_read_its_holders() {
+    let (server, peer) = Peer::start().await;
+    for _ in 0..8 {
+        let mut request = peer.request("a");
+        (request.mode, request.min_hold) = (Mode::permits(10, 1).unwrap(), Some(Duration::from_mins(1)));
+        let (request, _) = peer.granted(request).await;
+        let (name, owner) = (&request.name, &request.owner);
+        let kept = (peer.redis).release(CallContext::NORMAL, name, owner, request.min_hold);
+        assert_eq!(kept.await.unwrap(), Released::Kept);
+    }
+    assert_eq!(calls_of(&server, &["zrange"]), 0);
+}
+
 /// The test adds a permit to the sorted set, and leaves the mark alone.
 #[tokio::test]
 async fn the_permits_of_a_client_that_knows_no_mark_are_counted() {

@@ -161,14 +161,17 @@ fn a_release_finds_its_lease_and_is_written_although_nothing_is_left() {
 }
 
 #[test]
-fn a_repeated_release_leaves_one_minimum_hold_that_counts_from_the_grant() {
-    let (mut row, mut lease) = (Row::new(6, &[]), lease(PERMIT, 8));
-    lease.granted = Some(HERE.before(seconds(4)));
-    for _ in 0..2 {
-        let release = Command::Release(owner(1), Some(seconds(10)));
-        let members = row.run(release, Some(lease)).entry.members;
-        let ends = Vec::from_iter(members.iter().map(|it| (it.kept, it.expires)));
-        assert_eq!(ends, [(true, HERE.after(seconds(6)))]);
+fn a_repeated_release_leaves_one_minimum_hold() {
+    // A permit's counts from its release, and any other from the grant.
+    for (mode, left) in [(Mode::Read, 6), (PERMIT, 10)] {
+        let (mut row, mut lease) = (Row::new(6, &[]), lease(mode, 8));
+        lease.granted = Some(HERE.before(seconds(4)));
+        for _ in 0..2 {
+            let release = Command::Release(owner(1), Some(seconds(10)));
+            let members = row.run(release, Some(lease)).entry.members;
+            let ends = Vec::from_iter(members.iter().map(|it| (it.kept, it.expires)));
+            assert_eq!(ends, [(true, HERE.after(seconds(left)))]);
+        }
     }
 }
 

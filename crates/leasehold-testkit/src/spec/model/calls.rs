@@ -106,6 +106,7 @@ impl Model {
                             "lost" if step.kind == Kind::Leader || step.is_job() => {
                                 self.may_fail(call, now)
                             }
+                            "lost" if step.kind == Kind::Any => false,
                             "lost" => step.is_multi() && now >= call.began + step.wait,
                             _ => false,
                         };
@@ -234,9 +235,15 @@ impl Model {
                 self.abandon(call, now);
             }
             (verb, _) if verb.releases_guard() && self.is_confirmed(call, now) => {
+                let is_virtual = self.is_virtual();
                 let lock = self.lock(id);
                 lock.ended.get_or_insert(now);
-                lock.held_until = lock.began + at_least(lock.terms.hold);
+                // A rate limit counts from the grant's arrival, which only virtual time shows exactly.
+                let is_rate_limit = is_virtual && lock.terms.kind == Kind::Permit;
+                let since = lock
+                    .returned
+                    .filter(|_| is_rate_limit && lock.terms.hold > 0);
+                lock.held_until = since.unwrap_or(lock.began) + at_least(lock.terms.hold);
             }
             _ => {}
         }
@@ -344,6 +351,13 @@ impl Model {
         }
         if step.call == Call::Acquire {
             require!(ttl >= step.ttl, FullTtl, id, "granted a TTL of {ttl} ms");
+            let held = tokens.iter().filter(|it| **it > 0).count();
+            require!(
+                held == lock.choices()[0].len(),
+                Outcome,
+                id,
+                "it holds {held} names"
+            );
             (lock.returned, lock.tokens) = (Some(now), tokens.to_vec());
             lock.values[0].1 = Some(now);
             if step.kind != Kind::RetriedJob {
@@ -373,7 +387,8 @@ impl Model {
     /// Compares a new grant with the earlier grants and the waiters of its names.
     fn check_order(&self, id: usize, now: Ms) -> Checked {
         let new = &self.locks[&id];
-        for (&other, old) in self.locks.iter().filter(|(_, it)| it.meets(new)) {
+        let held = Vec::from_iter(new.terms.names().filter(|it| new.token(it).is_some()));
+        for (&other, old) in self.locks.iter().filter(|(_, it)| it.meets_on(new, &held)) {
             let shares = are_compatible(&[old.weakest_mode(), new.terms.mode()]);
             let is_overtaken = !shares && self.is_ahead(old, new, now);
             require!(!is_overtaken, Fifo, id, "granted before {other}");

@@ -5,7 +5,7 @@ use leasehold::Mode;
 use super::{
     super::{
         rust::millis,
-        sequence::{Call, Ms, Policy, Step},
+        sequence::{Call, Kind, Ms, Policy, Step},
     },
     Checked, Model, RECOVERY,
 };
@@ -135,7 +135,20 @@ impl Lock {
 
     pub(super) fn token(&self, name: &str) -> Option<u64> {
         let at = self.terms.names().position(|it| it == name)?;
-        self.tokens.get(at).copied()
+        self.tokens.get(at).copied().filter(|it| *it > 0)
+    }
+
+    /// The names of which none may be in its way: all together, or for [`Kind::Any`] each alone.
+    pub(super) fn choices(&self) -> Vec<Vec<&str>> {
+        match self.terms.kind {
+            Kind::Any => self.terms.names().map(|it| vec![it]).collect(),
+            _ => vec![self.terms.names().collect()],
+        }
+    }
+
+    /// Whether it is in the way of `other` on one of these `names`.
+    pub(super) fn meets_on(&self, other: &Self, names: &[&str]) -> bool {
+        self.terms.lock != other.terms.lock && names.iter().any(|it| self.has_name(it))
     }
 
     /// The mode that admits the most others, of those that it may have.

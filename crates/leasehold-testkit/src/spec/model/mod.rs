@@ -191,8 +191,8 @@ impl Model {
     /// Whether a program could take `step` now without misusing the API.
     pub(super) fn allows(&self, step: &Step) -> bool {
         use Call::{Abort, Acquire, Adopt, AskToRelease, Downgrade, ForceRelease, Proclaim};
-        let is_rust_only = step.weight > 1
-            || step.renew == Policy::Never && (step.is_job() || step.kind == Kind::Leader)
+        let is_rust_only = step.renew == Policy::Never
+            && (step.is_job() || step.kind == Kind::Leader)
             || matches!(
                 step.call,
                 Downgrade | AskToRelease | Call::Drop | Call::HandOver
@@ -250,7 +250,7 @@ impl Model {
         let able = &self.able;
         match (step.call, step.kind) {
             (Call::Acquire, Kind::Read) => able.shared,
-            (Call::Acquire, Kind::Permit) => able.permits,
+            (Call::Acquire, Kind::Permit) => able.permits && (able.min_hold || step.hold == 0),
             (Call::Acquire, Kind::Leader) => able.notes,
             (Call::Acquire, _) => able.min_hold || step.hold == 0,
             (Call::Downgrade, _) => able.downgrade,

@@ -1,7 +1,7 @@
 //! What guards and the store may show, and what they must show soon.
 
 use super::{
-    super::sequence::{Call, Holder, Ms, Policy, Reply, Snapshot, Step, lock_of, mode_name},
+    super::sequence::{Call, Holder, Kind, Ms, Policy, Reply, Snapshot, Step, lock_of, mode_name},
     Checked, Model, Rule, Violation,
     lock::{Lock, are_compatible},
 };
@@ -85,7 +85,7 @@ impl Model {
     pub(in super::super) fn check_exclusion(&self, now: Ms) -> Checked {
         for name in ["a", "b"] {
             let holds =
-                |(id, it): &(&usize, &Lock)| it.has_name(name) && self.must_block(**id, now);
+                |(id, it): &(&usize, &Lock)| it.token(name).is_some() && self.must_block(**id, now);
             let holders = self.locks.iter().filter(holds);
             let (ids, modes): (Vec<usize>, Vec<_>) =
                 holders.map(|(id, it)| (id, it.weakest_mode())).unzip();
@@ -111,9 +111,11 @@ impl Model {
         let name = query.name.as_str();
         let own = self.locks.iter().filter(|(_, it)| it.has_name(name));
         let ids: Vec<usize> = own.map(|(id, _)| *id).collect();
+        let granted = ids.iter().copied();
+        let granted = Vec::from_iter(granted.filter(|id| self.locks[id].token(name).is_some()));
         match reply {
             Reply::Status(snapshot) => {
-                for &id in &ids {
+                for id in granted {
                     self.check_kept(id, name, snapshot, now)?;
                 }
                 if query.client == 0 {
@@ -125,7 +127,7 @@ impl Model {
                 }
             }
             Reply::Leader(leader) => {
-                for id in ids.into_iter().filter(|id| self.is_promised(*id, now)) {
+                for id in granted.into_iter().filter(|id| self.is_promised(*id, now)) {
                     let lock = &self.locks[&id];
                     let leads = !lock.weakest_mode().is_shared();
                     let term = leader.as_ref().map(|it| it.0);
@@ -244,6 +246,10 @@ impl Model {
             let is_active = lock.is_renewed() || self.calls_of(id).next().is_some();
             let limit = match lock.returned {
                 _ if unlike.clients_time_expiry => longest,
+                // The rest of a permit's hold counts anew after a hand-over.
+                _ if holder.kept && lock.terms.kind == Kind::Permit && lock.lease.is_some() => {
+                    longest
+                }
                 Some(at) if holder.kept => at + self.grace() + self.at_most(lock.terms.hold),
                 _ if is_active => longest,
                 _ => lock.expires.max(before),
@@ -362,6 +368,12 @@ impl Model {
                 Rule::NoLeftover,
                 "it is still in the store",
             );
+            let is_able = !self.was_faulty(lock.terms.client, lock.began, now);
+            expect(
+                is_able && self.has_spare_name(id),
+                Rule::NoLeftover,
+                "it has not left the other names",
+            );
             let is_active = lock.is_renewed() || self.calls_of(id).next().is_some();
             let is_due = now > lock.expires && !is_active && !self.differences.clients_time_expiry;
             expect(is_due && is_left, Rule::Expiry, "it has not expired");
@@ -383,6 +395,17 @@ impl Model {
             }
         }
         all
+    }
+
+    /// Whether a lock that was granted holds or waits for a name that its guard does not have.
+    fn has_spare_name(&self, id: usize) -> bool {
+        let lock = &self.locks[&id];
+        let is_spare = |(name, snapshot): (&String, &Snapshot)| {
+            let holders = snapshot.holders.iter().map(|it| &it.owner);
+            lock.token(name).is_none()
+                && holders.chain(&snapshot.waiters).any(|it| lock_of(it) == id)
+        };
+        !lock.tokens.is_empty() && self.snapshots.iter().any(is_spare)
     }
 
     /// See [`Differences::waiters_yield`](super::Differences::waiters_yield).
@@ -410,10 +433,13 @@ impl Model {
             (Some(own), Some(theirs)) => own < theirs,
             _ => !self.able.fair && self.is_waiting(other) && !other.terms.is_multi(),
         };
-        let may_block = |it: &&Lock| it.meets(waiter) && it.gone.is_none() && !is_behind(it);
-        let others = self.locks.values().filter(may_block);
-        let mut modes: Vec<_> = others.map(|it| it.strongest_mode(now)).collect();
-        modes.push(waiter.terms.mode());
-        are_compatible(&modes)
+        waiter.choices().iter().any(|names| {
+            let may_block =
+                |it: &&Lock| it.meets_on(waiter, names) && it.gone.is_none() && !is_behind(it);
+            let others = self.locks.values().filter(may_block);
+            let mut modes: Vec<_> = others.map(|it| it.strongest_mode(now)).collect();
+            modes.push(waiter.terms.mode());
+            are_compatible(&modes)
+        })
     }
 }

@@ -16,13 +16,17 @@ impl Model {
             let is_same_job = step.is_job() && it.terms.is_job() && it.terms.hold == step.hold;
             4 * step.hold * u64::from(is_same_job)
         };
-        let may_block =
-            |it: &&Lock| it.meets(lock) && it.gone.is_none_or(|at| at + marker(it) >= call.began);
-        let others = self.locks.values().filter(may_block);
-        let mut modes: Vec<_> = others.map(|it| it.strongest_mode(call.began)).collect();
-        modes.push(step.mode());
+        let is_taken = |names: &Vec<&str>| {
+            let may_block = |it: &&Lock| {
+                it.meets_on(lock, names) && it.gone.is_none_or(|at| at + marker(it) >= call.began)
+            };
+            let others = self.locks.values().filter(may_block);
+            let mut modes: Vec<_> = others.map(|it| it.strongest_mode(call.began)).collect();
+            modes.push(step.mode());
+            !are_compatible(&modes)
+        };
         // Its own earlier attempt can be in the way.
-        let is_blocked = !are_compatible(&modes) || self.may_fail(call, now);
+        let is_blocked = lock.choices().iter().all(is_taken) || self.may_fail(call, now);
         require!(
             is_blocked,
             Outcome,

@@ -43,8 +43,9 @@ impl Served {
         let request = self.request.as_ref().filter(|_| self.backlog > 0);
         self.backlog = self.backlog.saturating_sub(1);
         match (message, request) {
+            // A permit's copies each carry what was left of its hold when they were sent.
             (Message::Release(min_hold, reply), Some(Request::Release(served, result)))
-                if min_hold == *served =>
+                if min_hold.is_some() == served.is_some() =>
             {
                 let _ = reply.send(result.clone());
             }

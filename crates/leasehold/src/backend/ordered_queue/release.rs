@@ -45,7 +45,8 @@ impl<S: QueueStore> Task<S> {
                 return Ok(Released::NotOurs);
             }
             Stage::Held(holder) => {
-                match left(min_hold, holder.held_for(self.ordered.clock.now())) {
+                let held = holder.held_for(self.ordered.clock.now());
+                match left(&holder.entry, min_hold, held) {
                     // A failure leaves it held: a removal would cut the minimum hold short.
                     Some(left) => return Box::pin(self.keep(holder.entry.clone(), left)).await,
                     None => Cause::Released,
@@ -174,7 +175,7 @@ impl<S: QueueStore> Task<S> {
             }
             let holds = at < queue.holders();
             let age = entry.value().filter(|_| holds).map(|value| self.age(value));
-            if let Some(left) = age.and_then(|age| left(min_hold, age)) {
+            if let Some(left) = age.and_then(|age| left(entry, min_hold, age)) {
                 return Box::pin(self.keep(entry.clone(), left)).await;
             }
             if self.delete(entry, false).await? && holds {
@@ -278,8 +279,12 @@ pub(super) fn is_kept(entry: &Entry) -> bool {
     entry.value().is_some_and(|value| value.kept)
 }
 
-/// What is left of a minimum hold.
-fn left(min_hold: Option<Duration>, held: Duration) -> Option<Duration> {
+/// What is left of the minimum hold that the release of `entry` carries.
+fn left(entry: &Entry, min_hold: Option<Duration>, held: Duration) -> Option<Duration> {
     let hold = min_hold?.min(Ttl::MAX_HOLD);
-    hold.checked_sub(held).filter(|left| !left.is_zero())
+    let left = match entry.mode {
+        Mode::Permit { .. } => hold,
+        _ => hold.saturating_sub(held),
+    };
+    (!left.is_zero()).then_some(left)
 }

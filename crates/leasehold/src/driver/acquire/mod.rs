@@ -87,6 +87,11 @@ async fn run(
         next = match acquiring.machine.proceed(next) {
             Next::Call => match acquiring.admit().await {
                 Ok(permit) => {
+                    let starts_hold = wait.is_zero() || acquiring.machine.starts_min_hold();
+                    let _turn = match spec.hold_turn.as_ref().filter(|_| starts_hold) {
+                        Some(turn) => Some(Box::pin(turn.lock()).await),
+                        None => None,
+                    };
                     driver.check_open()?;
                     driver.check_not_draining()?;
                     acquiring.call(permit).await

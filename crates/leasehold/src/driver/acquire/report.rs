@@ -4,8 +4,12 @@ use std::mem;
 
 use leasehold_core::{Attempt, Holder, HolderKind, Instant, Owner, acquisition::Stop};
 
-use super::{Acquiring, LONG, responses::ErrorContext};
+use super::{
+    Acquiring, LONG,
+    responses::{ErrorContext, SAME_LIMIT, conflict},
+};
 use crate::{
+    backend::Cause,
     driver::{
         release,
         shutdown::deferred,
@@ -28,11 +32,23 @@ impl Acquiring<'_> {
             self.telemetry.blocked_by_shutdown(&self.spec.name);
         }
         let warnings = &self.driver.shared.queue_warnings;
+        if let Some(conflict) = self.conflict_with(holder)
+            && warnings.admit(&self.spec.name, now)
+        {
+            self.telemetry.waits_for_all(&conflict);
+        }
         if self.is_warning_due(now) && warnings.admit(&self.spec.name, now) {
             let holder = self.responses.holder();
             self.telemetry
                 .waits_long(holder, self.blocker(holder, now), now);
         }
+    }
+
+    /// Why this call cannot share the name with `holder`, although both are readers or permits.
+    fn conflict_with(&self, holder: Option<&Holder>) -> Option<String> {
+        let (own, other) = (self.spec.mode, holder?.mode);
+        let differs = own.is_shared() && other.is_shared() && !own.joins(other);
+        differs.then(|| conflict(own, other.limit()))
     }
 
     fn blocker(&self, holder: Option<&Holder>, now: Instant) -> Blocker {
@@ -84,7 +100,11 @@ impl Acquiring<'_> {
             read_holder,
         };
         let error = mem::take(&mut self.responses).into_error(stop, withdrawal, context);
-        // Only `Busy` has a holder. Its hint depends on what else this process holds.
+        // Only `Busy` has a holder.
+        if let Some(conflict) = self.conflict_with(error.holder()) {
+            let error = error.with_remark(&format!("; it is {conflict}"));
+            return error.with_cause(Cause::OtherLimit).with_hint(SAME_LIMIT);
+        }
         match self.blocker(error.holder(), shared.clock.now()) {
             Blocker::Shutdown => error.with_hint(LEFT_BY_SHUTDOWN),
             Blocker::OwnGuard => error.with_hint(

@@ -17,6 +17,10 @@ mod tests;
 /// the server can have the new credentials before the client does.
 const ROTATION_GRACE: Duration = Duration::from_secs(30);
 
+/// The remedy for a [`conflict`].
+pub(super) const SAME_LIMIT: &str =
+    "give every caller of this name the same limit, or use another name";
+
 /// What the store has said to one acquire, and what it has left unanswered. It does no I/O.
 ///
 /// The core only says why a call stops, such as "the time is up". The caller needs to know more:
@@ -154,7 +158,9 @@ impl Responses {
                 failed(self.last_failure.unwrap_or_else(Failure::contended))
             }
             Stop::Busy | Stop::TimedOut => busy(self.holder().cloned()),
-            Stop::Conflict(limit) => conflict(context.mode, limit),
+            Stop::Conflict(limit) => {
+                Error::new(ErrorKind::Conflict, conflict(context.mode, limit)).with_hint(SAME_LIMIT)
+            }
             Stop::TooSlow => too_slow(waited, context.ttl),
             Stop::Failed => failed((self.last_failure).unwrap_or_else(|| unanswered(waited, None))),
         }
@@ -171,16 +177,15 @@ fn unanswered(waited: Duration, earlier: Option<Failure>) -> Failure {
     earlier.hint().into_iter().fold(failure, Failure::with_hint)
 }
 
-/// The name is held in permits of another `limit`. That of a read lock is 0.
-fn conflict(wanted: Mode, limit: u32) -> Error {
-    let reason = if limit == 0 {
-        "in use as a read lock, which cannot be shared with a semaphore".to_owned()
-    } else if wanted.limit() == 0 {
-        format!("in use as a semaphore of {limit} permits, which admits no readers")
-    } else {
-        format!("in use as a semaphore of {limit} permits; the limits must match")
-    };
-    Error::new(ErrorKind::Conflict, reason)
+/// Says that the name is held in permits of another `limit`. That of a read lock is 0.
+pub(super) fn conflict(wanted: Mode, limit: u32) -> String {
+    match (limit, wanted.limit()) {
+        (0, _) => "in use as a read lock, which cannot be shared with a semaphore".into(),
+        (_, 0) => format!("in use as a semaphore of {limit} permits, which admits no readers"),
+        (_, own) => format!(
+            "in use as a semaphore of {limit} permits instead of {own}, and the limits must match"
+        ),
+    }
 }
 
 fn too_slow(waited: Duration, ttl: Ttl) -> Error {

@@ -7,6 +7,7 @@ use leasehold_core::{
     lease::Renew,
     lifecycle::{Event, Terms},
 };
+use tokio::sync::Mutex;
 
 use crate::{
     driver::{Driver, caller::Caller, telemetry::Telemetry},
@@ -23,6 +24,9 @@ pub(crate) struct LockSpec {
     pub(crate) min_hold: Option<Duration>,
     /// The store gets it as a minimum hold, which the release then cuts to `min_hold`.
     pub(crate) crash_hold: Option<Duration>,
+    /// Rivals, of which the caller keeps only the first to be granted, share this. Their requests that
+    /// start a minimum hold take turns, so that no loser starts one.
+    pub(crate) hold_turn: Option<Arc<Mutex<()>>>,
     /// The work must not start on a short lease, because it cannot simply be tried again.
     pub(crate) needs_full_ttl: bool,
     pub(crate) label: Label,

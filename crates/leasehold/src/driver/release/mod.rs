@@ -207,7 +207,6 @@ pub(super) fn withdraw_again(first: &Caller) {
 pub(super) struct Attempts<'a> {
     shared: &'a Arc<Shared>,
     state: &'a Arc<LockState>,
-    min_hold: Option<Duration>,
     /// How long the store keeps the lease at most if nobody releases it.
     pub(super) lifetime: Duration,
     backoff: Backoff,
@@ -221,7 +220,6 @@ impl<'a> Attempts<'a> {
         Self {
             shared,
             state,
-            min_hold: lifecycle.terms().min_hold,
             lifetime: lifecycle.lease().longest().get(),
             backoff: Backoff::new(BASE, CAP),
         }
@@ -339,16 +337,16 @@ impl<'a> Attempts<'a> {
         let Self { shared, state, .. } = *self;
         // A failure makes the hedge wait for the other copies.
         let wait = || Err(Failure::unavailable("nothing to release"));
-        let is_retry = {
+        let sent = shared.clock.now();
+        let (is_retry, min_hold) = {
             let mut inner = state.lock();
             if !inner.copies.send() {
                 return wait();
             }
             inner.copies_sent += 1;
-            inner.copies_sent > 1
+            (inner.copies_sent > 1, inner.lifecycle.carried_hold(sent))
         };
-        let sent = shared.clock.now();
-        let release = (shared.backend).release(cx, &state.name, &state.owner, self.min_hold);
+        let release = (shared.backend).release(cx, &state.name, &state.owner, min_hold);
         let answer = release.await;
         let now = shared.clock.now();
         if let Ok(released) = answer {

@@ -88,6 +88,15 @@ impl Telemetry {
         log!(self, warn, "{LEFT_BY_SHUTDOWN}");
     }
 
+    /// It cannot join the holders, because of this `conflict`.
+    pub(super) fn waits_for_all(&self, conflict: &str) {
+        log!(
+            self,
+            warn,
+            "{conflict}; it waits until all holders have left, and blocks later callers"
+        );
+    }
+
     /// It has waited for so long that somebody should look who is in the way.
     pub(super) fn waits_long(&self, holder: Option<&Holder>, blocker: Blocker, now: Instant) {
         let (holder, waited_ms) = (holder.map(tracing::field::display), self.waited_ms(now));

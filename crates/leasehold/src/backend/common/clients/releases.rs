@@ -88,7 +88,7 @@ impl Ring {
     pub(crate) fn repeats(&self, now: Instant) -> Vec<Repeat> {
         let mut repeats = Vec::from_iter(self.0.lock().iter().rev().cloned());
         for it in &mut repeats {
-            // It counts from the grant, so it has certainly ended by then.
+            // It counts from the release at the latest, so it has certainly ended by then.
             (it.release.min_hold).take_if(|hold| it.answered.after(*hold) <= now);
         }
         repeats

@@ -40,8 +40,8 @@ local function split(text)
   if owner and string.find(owner, ';', 1, true) == 27 then return owner, number end
 end
 
--- A shared holder: `<owner><weight>`, with `@<granted, ms>` behind it under a minimum hold; while
--- only that runs, `~kept;<owner><weight>`.
+-- A shared holder: `<owner><weight>`, and `@<granted, ms>` for a reader with a minimum hold; while
+-- only a minimum hold runs, `~kept;<owner><weight>`.
 local function split_member(member)
   local owner, weight, granted = string.match(member, '^(.*;)(%d+)@?(%d*)$')
   return owner, tonumber(weight), tonumber(granted)
@@ -142,9 +142,9 @@ local function seat(state, owner, want, token)
       plain = want.limit > 0 }
   end
   local member = owner .. int(want.weight)
-  if want.hold > 0 then member = member .. '@' .. int(want.granted or now) end
+  if want.hold > 0 and want.limit == 0 then member = member .. '@' .. int(want.granted or now) end
   call('ZADD', held, expiry, member)
-  state.plain = state.plain and want.weight == 1 and want.hold == 0
+  state.plain = state.plain and want.weight == 1
   follow_holders(lock, held, state.plain)
   state.used = state.used + want.weight
   return state

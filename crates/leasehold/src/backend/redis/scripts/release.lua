@@ -5,7 +5,7 @@
 --                    what they hold: common.lua
 -- KEYS[6]  notes     hash: holder -> its note
 -- ARGV[1]  owner     unique per acquisition, ends in `;`
--- ARGV[2]  hold      minimum hold in ms, counted from the grant; 0 for none
+-- ARGV[2]  hold      minimum hold in ms, counted from the grant, or for a permit from now; 0 for none
 -- ARGV[3]  quiet     present in a grace period: no waiter is served
 --
 -- Returns  1                released
@@ -81,7 +81,7 @@ local function give_up(state)
   local _, weight, granted = split_member(member)
   call('ZREM', held, member)
   call('HDEL', KEYS[6], owner)
-  local rest = left(granted or tonumber(state.token) / 1000)
+  local rest = state.limit > 0 and hold or left(granted or tonumber(state.token) / 1000)
   if rest > 0 then call('ZADD', held, int(now + rest), '~kept;' .. owner .. int(weight)) end
   follow_holders(lock, held, state.plain)
   return rest > 0 and 2 or 1

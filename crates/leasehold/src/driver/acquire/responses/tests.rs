@@ -43,7 +43,7 @@ const ROWS: &[Row] = {
         (&[Refused, Undecided],           Stop::TimedOut,    Needless,  Kind::Busy,        "held by another owner"),
         (&[Granted],                      Stop::TooSlow,     Confirmed, Kind::Unavailable, "granted too late: 2s of a TTL of 30s"),
         (&[],                             Stop::Conflict(0), Needless,  Kind::Conflict,    "in use as a read lock"),
-        (&[],                             Stop::Conflict(3), Needless,  Kind::Conflict,    "3 permits; the limits must match"),
+        (&[],                             Stop::Conflict(3), Needless,  Kind::Conflict,    "3 permits instead of 2, and the limits must match"),
 
         // The last attempt has failed.
         (&[Throttled],                    Stop::Failed,      Needless,  Kind::Unavailable, "throttled"),
