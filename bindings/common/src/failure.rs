@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use leasehold::{Error, ErrorKind, Loss};
+use leasehold::{Error, ErrorKind, Holder, Loss};
 use serde_json::{Value, json};
 
 /// The result of an operation.
@@ -58,6 +58,9 @@ impl From<Error> for Failure {
             .with("lock", error.lock_name())
             .with("retryable", error.is_retryable())
             .with("holder", error.holder().map(ToString::to_string))
+            .with("label", error.holder().and_then(Holder::label))
+            .with("host", error.holder().and_then(Holder::host))
+            .with("pid", error.holder().and_then(Holder::pid))
             .with("reason", (code == "lost").then_some(reason))
     }
 }

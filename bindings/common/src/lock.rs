@@ -11,7 +11,7 @@ use crate::{
     call::{Call, Output},
     client::{Client, Connection},
     events::{Event, SINK, Timeline},
-    failure::Result,
+    failure::{Failure, Result},
     guard::{Grant, Guard},
     options::Options,
     schedule::Schedule,
@@ -21,8 +21,10 @@ const LOCK: &[&str] = &[
     "wait",
     "ttl",
     "label",
+    "any",
     "shared",
     "permits",
+    "weight",
     "at_least",
     "at_most",
     "progress_within",
@@ -49,7 +51,11 @@ impl Client {
     /// A lock of any type.
     pub fn lock(self: &Arc<Self>, names: Vec<String>, options: &str) -> Result<Lock> {
         let options = Options::parse(self.language, options, LOCK)?;
-        Lock::new(self, LockRequest::new(names), &options, None)
+        let request = match options.flag("any")? {
+            Some(true) => LockRequest::any(names),
+            _ => LockRequest::new(names),
+        };
+        Lock::new(self, request, &options, None)
     }
 
     /// A candidate in the election `name`.
@@ -117,8 +123,16 @@ impl Lock {
         job: Option<Arc<Schedule>>,
     ) -> Result<Self> {
         let shared = (options.flag("shared")? == Some(true)).then_some(Mode::Read);
-        let permits = options.integer("permits")?;
-        let permits = permits.map(|limit| Mode::Permit { limit, weight: 1 });
+        let permits = match (options.integer("permits")?, options.integer("weight")?) {
+            (None, Some(_)) => {
+                let message = "only a semaphore has a weight: also give its number of permits";
+                return Err(Failure::new("invalid", message));
+            }
+            (limit, weight) => limit.map(|limit| Mode::Permit {
+                limit,
+                weight: weight.unwrap_or(1),
+            }),
+        };
         let mode = options.one_of([("shared", shared), ("permits", permits)])?;
         request.renew = renewal(options)?;
         request.mode = mode.unwrap_or(Mode::Exclusive);

@@ -20,6 +20,9 @@ pub(crate) fn status(language: Language, status: &Status) -> Value {
         json!({
             "description": holder.to_string(),
             "owner": holder.value,
+            "label": holder.label(),
+            "host": holder.host(),
+            "pid": holder.pid(),
             "kind": kind,
             "mode": mode,
             "remaining": holder.remaining.map(|it| language.number(it)),

@@ -27,7 +27,11 @@ export class LeaseholdError extends Error {
 /** The wait timed out while others held the lock, or with the code `contended` competed for it. */
 export class Busy extends LeaseholdError {
   override name = 'Busy'
+  /** A description of the holder, if it is known. The next three fields are the holder's too. */
   declare readonly holder?: string
+  declare readonly label?: string
+  declare readonly host?: string
+  declare readonly pid?: number
 }
 
 /** The lock is no longer held, so the work may have overlapped with another holder's. */

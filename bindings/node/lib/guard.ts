@@ -49,6 +49,13 @@ export class Guard implements AsyncDisposable {
     else unreleased.register(this, [key, grant], this)
   }
 
+  /** The name that is held, which the option `any` has chosen. */
+  get name(): string {
+    const [tokens] = this.#grant
+    if (tokens.length === 1) return tokens[0][0]
+    throw new Invalid('a multi-lock has several names: use fencingTokens')
+  }
+
   /** A number greater than that of every earlier holder, for the resource to check. */
   get fencingToken(): number {
     const [tokens] = this.#grant

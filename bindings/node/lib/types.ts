@@ -73,11 +73,15 @@ export interface CandidateOptions extends LeaseOptions {
 }
 
 export interface LockOptions extends CandidateOptions {
+  /** Acquire only one of the names, whichever is free. `guard.name` tells which. */
+  any?: boolean
   /** Acquire a read lock. The plain lock of the same name is the write lock. */
   shared?: boolean
   /** Acquire one permit of a semaphore of this size. */
   permits?: number
-  /** Keep the name taken for this long, even after the release. */
+  /** Acquire so many of those permits instead of one. */
+  weight?: number
+  /** Keep the name taken for this long, even after the release. With `permits`, a rate limit. */
   atLeast?: Duration
   /** If `false`, the lock expires after `ttl` unless it is extended. */
   renew?: boolean
@@ -100,6 +104,9 @@ export interface Holder {
   fencingToken: number | null
   remaining: number | null
   heldFor: number | null
+  label: string | null
+  host: string | null
+  pid: number | null
 }
 
 /** A snapshot of a lock: its holders and the number of waiters. */

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { getEventListeners, on, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { hostname } from 'node:os'
 import { DatabaseSync } from 'node:sqlite'
 import { inspect } from 'node:util'
 import { Busy, connect, Invalid, Lost } from 'leasehold'
@@ -58,7 +59,38 @@ test('readers, permits and multi-locks', async (locks) => {
   await locks.lock(['b', 'a']).run((guard) => {
     assert.deepEqual(Object.keys(guard.fencingTokens), ['a', 'b'])
     assert.throws(() => guard.fencingToken, Invalid)
+    assert.throws(() => guard.name, Invalid)
   })
+})
+
+test('any one of several names', async (locks) => {
+  const gpus = locks.lock(['a', 'b'], { any: true })
+  await using one = await gpus.acquire()
+  await using another = await gpus.acquire()
+  assert.deepEqual([one.name, another.name].sort(), ['a', 'b'])
+  assert.equal(await gpus.tryAcquire(), null)
+  assert.throws(() => locks.lock(['a', 'a'], { any: true }), /twice/)
+})
+
+test('a rate limit counts weights', async (locks) => {
+  const mails = (weight) => locks.lock('job', { permits: 5, weight, atLeast: '1h', wait: 0 })
+  const take = (weight) => mails(weight).run(() => {})
+  await take(3)
+  await assert.rejects(take(3), Busy)
+  await take(2)
+  await assert.rejects(take(1), Busy)
+  assert.throws(() => mails(6), Invalid)
+})
+
+test('a holder has fields', async (locks) => {
+  await using _ = await locks.lock('job', { label: 'a; b' }).acquire()
+  const busy = await locks
+    .lock('job', { wait: 0 })
+    .acquire()
+    .catch((error) => error)
+  for (const { label, host, pid } of [busy, ...(await locks.inspect('job')).holders]) {
+    assert.deepEqual([label, host, pid], ['a; b', hostname(), process.pid])
+  }
 })
 
 test('a limit is accepted, and one past it is refused', async (locks) => {

@@ -18,7 +18,8 @@ function policy({ renew, span }) {
 function granted(step, guard) {
   if (!guard) return 'declined'
   guards.set(step.lock, guard)
-  return { granted: { tokens: Object.values(guard.fencingTokens), ttl: guard.ttl } }
+  const tokens = step.name.split(',').map((it) => guard.fencingTokens[it] ?? 0)
+  return { granted: { tokens, ttl: guard.ttl } }
 }
 
 async function acquire(step, signal, reply) {
@@ -34,7 +35,8 @@ async function acquire(step, signal, reply) {
     return (await job.run(work, { signal })) ?? 'declined'
   }
   if (wait) options.wait = wait
-  const type = { read: { shared: true }, permit: { permits: step.limit } }[kind]
+  const permit = { permits: step.limit, weight: step.weight }
+  const type = { any: { any: true }, read: { shared: true }, permit }[kind]
   const lock =
     kind === 'leader'
       ? client.election(name).candidate(step.value, options)

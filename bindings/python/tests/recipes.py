@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 from textwrap import indent
+from threading import Barrier
 from typing import Any
 from unittest import mock
 
@@ -227,6 +228,24 @@ class Recipes(Project):
         with self.locks.lock(name):
             self.assertEqual(cached(self.locks, cache, "prices", attempts), b"42")
         self.assertEqual(attempts.call_count, 2)
+
+    def test_those_who_wait_for_a_cached_value_read_it_together(self):
+        cached = runpy.run_path(str(self.folder / "cached.py"))["cached"]
+        name, together, stored = f"compute/{sha256(b'a').hexdigest()}", Barrier(5), []
+
+        def get(key):
+            if stored:
+                together.wait(TIMEOUT)
+            return stored[0] if stored else None
+
+        def compute():
+            until(lambda: self.locks.inspect(name).waiting == 5)
+            return b"42"
+
+        cache = mock.Mock(get=get, set=lambda key, value, ex: stored.append(value))
+        with ThreadPoolExecutor(6) as pool:
+            calls = [pool.submit(cached, self.locks, cache, "a", compute) for _ in range(6)]
+        self.assertEqual([it.result() for it in calls], [b"42"] * 6)
 
     def test_a_value_is_cached_under_any_key(self):
         cached = runpy.run_path(str(self.folder / "cached.py"))["cached"]

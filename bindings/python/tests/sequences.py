@@ -25,7 +25,7 @@ def granted(step, guard):
     if guard is None:
         return "declined"
     guards[step["lock"]] = guard
-    tokens = list(guard.fencing_tokens.values())
+    tokens = [guard.fencing_tokens.get(it, 0) for it in step["name"].split(",")]
     return {"granted": {"tokens": tokens, "ttl": round(guard.ttl * 1000)}}
 
 
@@ -40,7 +40,8 @@ async def acquire(step, reply):
     if kind == "leader":
         lock = client.election(name).candidate(step["value"], **options)
     else:
-        kinds = {"read": {"shared": True}, "permit": {"permits": step["limit"]}}
+        permit = {"permits": step["limit"], "weight": step["weight"]}
+        kinds = {"any": {"any": True}, "read": {"shared": True}, "permit": permit}
         lock = client.lock(
             *name.split(","), at_least=hold or None, **kinds.get(kind, {}), **options
         )

@@ -1,11 +1,13 @@
 import doctest
 import math
+import os
 import pickle
 import threading
 import warnings
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import timedelta
+from socket import gethostname
 from types import MappingProxyType
 from typing import Annotated
 from unittest.mock import Mock
@@ -59,10 +61,35 @@ class Locks(Case):
             self.assertIsNone(pool.try_acquire())
         self.assertTrue(self.is_free() and self.is_free("pool"))
 
+    def test_any_one_of_several_names(self):
+        gpus = self.locks.lock("a", "b", any=True)
+        with gpus as one, gpus as another:
+            self.assertEqual({one.name, another.name}, {"a", "b"})
+            self.assertIsNone(gpus.try_acquire())
+        self.assertRaisesRegex(Invalid, "twice", self.locks.lock, "a", "a", any=True)
+        self.assertRaises(Invalid, self.locks.lock, "a", "b", any=True, permits=2)
+
+    def test_a_rate_limit_counts_weights(self):
+        def take(weight):
+            guard = self.locks.lock("job", permits=5, weight=weight, at_least="1h").try_acquire()
+            return guard is not None and guard.release() is None
+
+        self.assertEqual([take(it) for it in (3, 3, 2, 1)], [True, False, True, False])
+        self.assertRaisesRegex(Invalid, "6 of 5", take, 6)
+        self.assertRaisesRegex(Invalid, "permits", self.locks.lock, "job", weight=2)
+
+    def test_a_holder_has_fields(self):
+        with self.locks.lock("job", label="a; b"), self.assertRaises(Busy) as busy:
+            holders = [self.locks.inspect("job").holders[0], self.locks.list()[0].holders[0]]
+            self.locks.lock("job", wait=0).acquire()
+        for it in [*holders, busy.exception]:
+            self.assertEqual((it.label, it.host, it.pid), ("a; b", gethostname(), os.getpid()))
+
     def test_a_multi_lock_is_lost_with_any_name(self):
         guard = self.locks.lock("b", "a").acquire()
         self.assertEqual(list(guard.fencing_tokens), ["a", "b"])
         self.assertRaises(Invalid, lambda: guard.fencing_token)
+        self.assertRaises(Invalid, lambda: guard.name)
         self.locks.simulate_loss("b")
         self.assertFalse(guard.held)
         self.assertEqual(guard.wait_lost().lock, "b")

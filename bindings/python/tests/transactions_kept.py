@@ -55,6 +55,15 @@ class TakingAgain(Django):
             self.assertEqual([it.name for it in self.locks.list()], list("abc"))
         self.assertEqual((self.balance(), self.locks.list()), (4, []))
 
+    def test_a_call_for_any_name_takes_one_of_the_kept_ones_again(self):
+        with self.atomic():
+            self.locked_deposit("a", "b")
+            any_one = self.locks.lock("a", "b", any=True, wait=0)
+            with any_one as one, any_one as another:
+                self.assertEqual({one.name, another.name}, {"a", "b"})
+                self.assertIsNone(any_one.try_acquire())
+        self.assertEqual(self.locks.list(), [])
+
     def test_nested_blocks_may_each_take_a_name_of_a_multi_lock(self):
         with self.atomic():
             self.locked_deposit("a", "b")

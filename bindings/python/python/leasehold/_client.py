@@ -47,9 +47,12 @@ class Client:
                 without a limit, as permits do by default. Other locks give up after about 30
                 seconds, or after their TTL if that is longer.
             ttl: How long the lock outlives a holder that crashed. Default: 30 s on most stores.
+            any: Acquire only one of the names, whichever is free. `Guard.name` tells which.
             shared: Acquire a read lock. The plain lock of the same name is the write lock.
             permits: Acquire one permit of a semaphore of this size.
-            at_least: Keep the name taken for this long, even after the release.
+            weight: Acquire so many of those permits instead of one.
+            at_least: Keep the name taken for this long, even after the release. With `permits`,
+                that is a rate limit.
             at_most: Lose the lock after this long.
             progress_within: Renew only while `Guard.progress` is called this often.
             renew: If False, the lock expires after `ttl` unless it is extended.

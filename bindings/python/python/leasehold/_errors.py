@@ -24,6 +24,10 @@ class Busy(Error):
     __module__ = "leasehold"
     code = "busy"
     holder: str | None = None
+    """A description of the holder, if it is known. The next three fields are the holder's too."""
+    label: str | None = None
+    host: str | None = None
+    pid: int | None = None
 
 
 class Lost(Error):

@@ -41,6 +41,14 @@ class Guard:
         thread.guards.add(self)
 
     @property
+    def name(self) -> str:
+        """The name that is held, which the option `any` has chosen."""
+        name, *others = self.fencing_tokens
+        if others:
+            raise Invalid("a multi-lock has several names: use fencing_tokens")
+        return name
+
+    @property
     def fencing_token(self) -> int:
         """A number greater than that of every earlier holder, for the resource to check."""
         token, *others = self.fencing_tokens.values()

@@ -150,10 +150,11 @@ def open_holds() -> list[Hold]:
     return list(filter(_is_open, blocks.get()))
 
 
-def take_again(client: _native.Client, names: Iterable[str]) -> dict[str, Hold]:
+def take_again(client: _native.Client, names: Iterable[str], most: int | None) -> dict[str, Hold]:
     """Reopen the holds of these names that the current context has left to a transaction."""
     with mutex:
-        return {it: hold for it in names if (hold := kept.get((client, it))) and hold.reopen(it)}
+        found = ((it, hold) for it in names if (hold := kept.get((client, it))) and hold.reopen(it))
+        return dict(itertools.islice(found, most))
 
 
 def _forget_parent() -> None:

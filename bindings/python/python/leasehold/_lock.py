@@ -68,7 +68,7 @@ class Lock:
             client, native = self._connection.describe(*self._request)
         checks = self._checks and install()
         try:
-            if kept and (holds := take_again(client, self._reusable_names())):
+            if kept and (holds := take_again(client, self._reusable_names(), self._most())):
                 return await self._resume(native, holds, wait, blocking)
             if (
                 blocking
@@ -89,7 +89,9 @@ class Lock:
         """Acquire only the names that the caller's transaction has not kept."""
         holds, guard = set(reopened.values()), None
         try:
-            if missing := tuple(it for it in self._reusable_names() if it not in reopened):
+            if self._most():
+                _, native = self._connection.describe("lock", (tuple(reopened),), self._request[2])
+            elif missing := tuple(it for it in self._reusable_names() if it not in reopened):
                 client, rest = self._connection.describe("lock", (missing,), self._request[2])
                 if not (granted := await wait(rest.acquire(blocking))):
                     return None
@@ -102,6 +104,10 @@ class Lock:
             for hold in () if guard else holds:
                 hold.native.outlive_block()
                 hold.leave(reopened, succeeded=True)
+
+    def _most(self) -> int | None:
+        """How many names it takes, unless it takes all."""
+        return 1 if self._request[2].get("any") else None
 
     def _is_reusable(self) -> bool:
         """A minimum hold and a job must refuse their own caller too."""

@@ -68,8 +68,10 @@ class CandidateOptions(LeaseOptions, total=False):
 
 
 class LockOptions(CandidateOptions, total=False):
+    any: bool
     shared: bool
     permits: int | None
+    weight: int | None
     at_least: Duration | None
     renew: bool
 
@@ -85,6 +87,9 @@ class Holder(NamedTuple):
     fencing_token: int | None
     remaining: float | None
     held_for: float | None
+    label: str | None
+    host: str | None
+    pid: int | None
 
 
 class Status(NamedTuple):

@@ -27,7 +27,7 @@ final class Failures {
             failure.get("retryable").isTrue());
     return switch (code) {
       case AMBIGUOUS, UNAVAILABLE -> new StoreUnavailableException(details);
-      case BUSY, CONTENDED -> new LockBusyException(details, text(failure, "holder"));
+      case BUSY, CONTENDED -> new LockBusyException(details, failure);
       case CLOSED -> new ClientClosedException(details);
       case CONFLICT -> new LockConflictException(details);
       case DENIED -> new PermissionDeniedException(details);
@@ -40,7 +40,7 @@ final class Failures {
     };
   }
 
-  private static @Nullable String text(Json failure, String field) {
+  static @Nullable String text(Json failure, String field) {
     return failure.get(field).optional(Json::text).orElse(null);
   }
 }

@@ -65,6 +65,18 @@ public final class Guard implements AutoCloseable {
   }
 
   /**
+   * {@return the name that is held, which {@link Leasehold#lockAny} has chosen}
+   *
+   * @throws InvalidArgumentException for a multi-lock, which has {@link #fencingTokens}
+   */
+  public String name() {
+    if (tokens.size() > 1) {
+      throw new InvalidArgumentException("a multi-lock has several names", "use fencingTokens()");
+    }
+    return tokens.keySet().iterator().next();
+  }
+
+  /**
    * {@return a number greater than that of every earlier holder, for the resource to check}
    *
    * @throws InvalidArgumentException for a multi-lock, which has {@link #fencingTokens}

@@ -14,6 +14,9 @@ import java.util.OptionalLong;
  * @param fencingToken its fencing token
  * @param remaining how long the lock lasts without another renewal
  * @param heldFor the time since the grant
+ * @param label its label, which may be an empty string
+ * @param host the name of its host
+ * @param pid its process id
  */
 public record Holder(
     String description,
@@ -22,7 +25,10 @@ public record Holder(
     Mode mode,
     OptionalLong fencingToken,
     Optional<Duration> remaining,
-    Optional<Duration> heldFor) {
+    Optional<Duration> heldFor,
+    Optional<String> label,
+    Optional<String> host,
+    OptionalLong pid) {
   /** Why a name is taken. */
   public enum Kind {
     /** The holder has not released it. */
@@ -51,6 +57,9 @@ public record Holder(
         json.get("mode").constant(Mode.class),
         json.get("fencingToken").optionalLong(),
         json.get("remaining").optional(Json::duration),
-        json.get("heldFor").optional(Json::duration));
+        json.get("heldFor").optional(Json::duration),
+        json.get("label").optional(Json::text),
+        json.get("host").optional(Json::text),
+        json.get("pid").optionalLong());
   }
 }

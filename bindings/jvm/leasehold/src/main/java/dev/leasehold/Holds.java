@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 final class Holds {
   private static final long WATCH_INTERVAL_NANOS = 500_000_000;
 
-  record Key(Thread thread, Set<String> names, Mode mode) {}
+  record Key(Thread thread, Set<String> names, Mode mode, Object weight) {}
 
   private record Name(Thread thread, String name) {}
 

@@ -11,9 +11,9 @@ import java.util.concurrent.locks.Lock;
 /**
  * A distributed lock as a reentrant {@link Lock}, from {@link LeaseholdLock#asJavaLock}.
  *
- * <p>The thread that locks it owns it. Views of one client with the same names and type share their
- * hold count. A thread cannot hold one name through two different locks, such as its write lock and
- * its read lock.
+ * <p>The thread that locks it owns it. Views of one client with the same names, type and weight
+ * share their hold count. A thread cannot hold one name through two different locks, such as its
+ * write lock and its read lock.
  *
  * <p>Unlike a local lock, it can be lost. Re-entry and the last {@link #unlock} then throw {@link
  * LockLostException}. Once {@link #isHeldByCurrentThread} has returned false as often as the hold
@@ -33,6 +33,10 @@ public class JavaLock implements Lock {
     request = lock.request;
     holds = request.connection().holds;
     names = Set.copyOf(request.names());
+    if (has("any")) {
+      throw new InvalidArgumentException(
+          "a Lock cannot say which name it got", "use run or acquire, and ask the guard");
+    }
   }
 
   /**
@@ -205,6 +209,7 @@ public class JavaLock implements Lock {
   }
 
   private Holds.Key key() {
-    return new Holds.Key(Thread.currentThread(), names, request.mode());
+    Object weight = request.options().values().getOrDefault("weight", 1);
+    return new Holds.Key(Thread.currentThread(), names, request.mode(), weight);
   }
 }

@@ -96,6 +96,16 @@ public final class Leasehold implements AutoCloseable {
     return describe(Options.NONE, names);
   }
 
+  /** Describes any one of several mutexes, whichever is free. {@link Guard#name} tells which. */
+  public LeaseholdLock lockAny(String... names) {
+    return lockAny(List.of(names));
+  }
+
+  /** See {@link #lockAny(String...)}. */
+  public LeaseholdLock lockAny(Collection<String> names) {
+    return describe(Options.NONE.with("any", true), names);
+  }
+
   /** Describes a leader election. */
   public Election election(String name) {
     return new Election(connection, name);

@@ -24,7 +24,7 @@ public final class LeaseholdLock {
     this.interruptOnLoss = interruptOnLoss;
   }
 
-  /** {@return the lock's name, or all names of a multi-lock} */
+  /** {@return the lock's name, or all its names} */
   public List<String> names() {
     return request.names();
   }
@@ -48,7 +48,15 @@ public final class LeaseholdLock {
     return with("label", label);
   }
 
-  /** Keeps the name taken for this long after the grant, even if the lock is released earlier. */
+  /** Acquires so many permits of a semaphore instead of one. */
+  public LeaseholdLock withWeight(int permits) {
+    return with("weight", permits);
+  }
+
+  /**
+   * Keeps the name taken for this long after the grant, even if the lock is released earlier. On a
+   * semaphore, that is a rate limit.
+   */
   public LeaseholdLock withAtLeast(Duration minimumHold) {
     return with("atLeast", minimumHold);
   }
@@ -166,7 +174,11 @@ public final class LeaseholdLock {
         .<T>compose(request.connection().executor, guard -> Scope.callAsync(guard, work));
   }
 
-  /** {@return a reentrant view of this lock, which a thread owns} */
+  /**
+   * {@return a reentrant view of this lock, which a thread owns}
+   *
+   * @throws InvalidArgumentException for a lock from {@link Leasehold#lockAny}
+   */
   public JavaLock asJavaLock() {
     return new JavaLock(this);
   }

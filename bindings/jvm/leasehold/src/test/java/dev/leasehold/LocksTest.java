@@ -78,6 +78,47 @@ class LocksTest extends Fixture {
   }
 
   @Test
+  void aCallTakesAnyOneOfSeveralNames() throws Exception {
+    LeaseholdLock gpus = locks.lockAny("a", "b");
+    assertThat(List.of(gpus.acquire().name(), gpus.acquire().name())).containsOnly("a", "b");
+    assertThat(gpus.tryAcquire()).isEmpty();
+    assertThatThrownBy(() -> locks.lockAny("a", "a")).hasMessageContaining("twice");
+    assertThatThrownBy(gpus::asJavaLock).isInstanceOf(InvalidArgumentException.class);
+  }
+
+  @Test
+  void aRateLimitCountsWeights() throws Exception {
+    LeaseholdLock mails = locks.semaphore("s", 5).withAtLeast(ofHours(1));
+    mails.withWeight(3).acquire().close();
+    assertThat(mails.withWeight(3).tryAcquire()).isEmpty();
+    mails.withWeight(2).acquire().close();
+    assertThat(mails.tryAcquire()).isEmpty();
+    assertThatThrownBy(() -> mails.withWeight(6)).hasMessageContaining("6 of 5");
+  }
+
+  @Test
+  void aViewWithAnotherWeightIsNoReentry() {
+    LeaseholdLock pool = locks.semaphore("s", 2);
+    assertThat(pool.asJavaLock().tryLock()).isTrue();
+    assertThat(pool.withWeight(2).asJavaLock().tryLock()).isFalse();
+  }
+
+  @Test
+  void aHolderHasFields() throws Exception {
+    locks.lock("a").withLabel("a; b").acquire();
+    Holder holder = locks.inspect("a").holders().getFirst();
+    assertThat(holder.label()).contains("a; b");
+    assertThat(holder.pid()).hasValue(ProcessHandle.current().pid());
+    assertThatThrownBy(locks.lock("a").withWait(ofHours(0))::acquire)
+        .isInstanceOfSatisfying(
+            LockBusyException.class,
+            it ->
+                assertThat(List.of(it.label(), it.host(), it.pid()))
+                    .containsExactly(holder.label(), holder.host(), holder.pid()));
+    assertThat(holder.host()).isPresent();
+  }
+
+  @Test
   void aMultiLockHasATokenForEachName() throws Exception {
     Guard both = locks.lockAll("a", "b").acquire();
     assertThat(both.fencingTokens()).containsOnlyKeys("a", "b");

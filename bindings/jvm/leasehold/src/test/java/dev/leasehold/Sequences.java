@@ -25,6 +25,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 
 /**
  * {@code Sequences blocking|async URL} makes the calls of the test kit's random sequences, one JSON
@@ -188,7 +189,11 @@ final class Sequences {
           switch (text("kind")) {
             case "leader" -> client.election(name).candidate(value);
             case "read" -> client.readLock(name);
-            case "permit" -> client.semaphore(name, (int) step.get("limit").number());
+            case "permit" ->
+                client
+                    .semaphore(name, (int) step.get("limit").number())
+                    .withWeight((int) step.get("weight").number());
+            case "any" -> client.lockAny(name.split(","));
             default -> client.lockAll(name.split(","));
           };
       it = it.withTtl(span("ttl")).withLabel("" + lock);
@@ -270,7 +275,9 @@ final class Sequences {
           "granted",
           Map.of(
               "tokens",
-              List.copyOf(guard.fencingTokens().values()),
+              Stream.of(name.split(","))
+                  .map(it -> guard.fencingTokens().getOrDefault(it, 0L))
+                  .toList(),
               "ttl",
               guard.ttl().toMillis()));
     }
