@@ -5,7 +5,7 @@ use std::{
     process::{self, ExitCode},
 };
 
-use leasehold::{Error, ErrorKind, JobRun};
+use leasehold::{Error, ErrorKind, Holder, JobRun};
 use nix::sys::signal::Signal;
 use rustix::process::{Resource, Rlimit, WaitStatus, getrlimit, setrlimit};
 use signal_hook::low_level::emulate_default_handler;
@@ -122,6 +122,8 @@ impl Scheme {
 pub(crate) struct Problem {
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
+    /// Who has the lock, if that is the problem.
+    pub(crate) holder: Option<Box<Holder>>,
     cause: Cause,
 }
 
@@ -138,6 +140,7 @@ impl Problem {
         Self {
             message: message.into(),
             hint: None,
+            holder: None,
             cause: Cause::Usage,
         }
     }
@@ -145,18 +148,16 @@ impl Problem {
     /// Another holds the lock.
     pub(crate) fn busy(message: impl Into<String>) -> Self {
         Self {
-            message: message.into(),
-            hint: None,
             cause: Cause::Library(ErrorKind::Busy),
+            ..Self::usage(message)
         }
     }
 
     /// Something that has an exit status of its own.
     pub(crate) fn with_exit(exit: Exit, message: impl Into<String>) -> Self {
         Self {
-            message: message.into(),
-            hint: None,
             cause: Cause::Exit(exit),
+            ..Self::usage(message)
         }
     }
 
@@ -206,6 +207,7 @@ impl From<Error> for Problem {
         Self {
             message,
             hint: error.hint().map(Into::into),
+            holder: error.holder().cloned().map(Box::new),
             cause: Cause::Library(error.kind()),
         }
     }

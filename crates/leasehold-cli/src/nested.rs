@@ -1,5 +1,7 @@
 //! Rejects a run that would wait for a lock which an enclosing run holds.
 
+use std::collections::BTreeSet;
+
 use leasehold::{Client, Holder, HolderKind};
 
 use crate::{child::guard, env, exit::Problem, os::processes, output::lock};
@@ -8,21 +10,30 @@ use crate::{child::guard, env, exit::Problem, os::processes, output::lock};
 ///
 /// # Errors
 ///
-/// One of them holds one of `names`, or the store is unavailable.
-pub(crate) async fn check_environment(client: &Client, names: &[String]) -> Result<(), Problem> {
-    let owners = env::held();
+/// They hold one of `names`, or all if `is_any` one is enough. Or the store is unavailable.
+pub(crate) async fn check_environment(
+    client: &Client,
+    names: &[String],
+    is_any: bool,
+) -> Result<(), Problem> {
+    let (owners, mut held) = (env::held(), BTreeSet::new());
     for name in names.iter().filter(|_| !owners.is_empty()) {
         let holders = client.inspect(name).await?.holders;
         if holders.iter().any(|holder| owners.contains(&holder.value)) {
-            return Err(refusal(name));
+            held.insert(name);
         }
     }
-    Ok(())
+    refusal(&held, names, is_any).map_or(Ok(()), Err)
 }
 
 /// Recognises enclosing runs by the process tree, which survives `sudo` and `env -i`. That is slow
 /// to read, so it is only worth calling for a contended lock.
-pub(crate) async fn find_ancestor(client: &Client, names: &[String]) -> Option<Problem> {
+pub(crate) async fn find_ancestor(
+    client: &Client,
+    names: &[String],
+    is_any: bool,
+) -> Option<Problem> {
+    let mut held = BTreeSet::new();
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
     for pair in processes::ancestors().windows(2) {
@@ -38,19 +49,24 @@ pub(crate) async fn find_ancestor(client: &Client, names: &[String]) -> Option<P
         for name in names {
             // Two containers can share a host name and a process id.
             let mut own = arguments.iter().take_while(|it| *it != "--");
-            let is_named = own.any(|it| it.trim_prefix("--also=") == name);
+            let is_named = own.any(|it| it.trim_prefix("--also=").trim_prefix("--or=") == name);
             if is_named
                 && let Ok(status) = client.inspect(name).await
                 && status.holders.iter().any(is_ancestor)
             {
-                return Some(refusal(name));
+                held.insert(name);
             }
         }
     }
-    None
+    refusal(&held, names, is_any)
 }
 
-fn refusal(name: &str) -> Problem {
+/// Refuses a run that cannot go on while the enclosing runs have the `held` names.
+fn refusal(held: &BTreeSet<&String>, names: &[String], is_any: bool) -> Option<Problem> {
+    let name = held
+        .first()
+        .filter(|_| !is_any || held.len() == names.len())?;
     let message = format!("{} is already held by an enclosing run", lock(name));
-    Problem::usage(message).hint("run the inner command without leasehold, or under another name")
+    let hint = "run the inner command without leasehold, or under another name";
+    Some(Problem::usage(message).hint(hint))
 }

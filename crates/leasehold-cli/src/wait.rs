@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use leasehold::{Client, Error, ErrorKind, Holder, HolderKind, Status};
+use leasehold::{Client, Error, ErrorKind, Holder, HolderKind, Status, backend::Cause};
 use nix::sys::signal::Signal;
 
 use crate::{
@@ -66,7 +66,9 @@ pub(crate) async fn acquire<T>(
     };
     match ended {
         Ended::Done(Ok(taken)) => Ok(taken),
-        Ended::Done(Err(error)) if error.kind() == ErrorKind::Busy => {
+        Ended::Done(Err(error))
+            if error.kind() == ErrorKind::Busy && !error.is_caused_by(Cause::OtherLimit) =>
+        {
             Err(refusal(client, names, waiting, &error).await)
         }
         Ended::Done(Err(error)) => Err(error.into()),
@@ -124,7 +126,9 @@ async fn refusal(client: &Client, names: &[String], waiting: Waiting, error: &Er
     } else {
         "see who waits with leasehold status, or wait longer with --wait DUR"
     };
-    Problem::busy(message).hint(hint)
+    let mut problem = Problem::busy(message).hint(hint);
+    problem.holder = holders.into_iter().next().map(Box::new);
+    problem
 }
 
 /// What is in the place of the lock `name` is none: nobody will release it, and no command here

@@ -41,7 +41,7 @@ impl Cause {
     }
 }
 
-/// The lock is held in `store`. Its fencing token is that of the `name` that was given first.
+/// The lock is held in `store`. `name` is the first of those held, in the order given.
 pub(super) fn held(lease: &MultiGuard, name: &str, store: &str) {
     let guards = lease.guards();
     let first = guards.iter().find(|it| it.name().as_str() == name);
@@ -49,6 +49,7 @@ pub(super) fn held(lease: &MultiGuard, name: &str, store: &str) {
     let occurrence = first.and_then(|it| it.occurrence());
     print(&json!({
         "event": "held",
+        "name": name,
         "fencing_token": first.map(|it| it.fencing_token().get()),
         "fencing_tokens": tokens.collect::<Map<_, _>>(),
         "occurrence": occurrence.map(|it| Wall::from(it).to_seconds()),
@@ -69,8 +70,10 @@ pub(super) fn stop(cause: Cause, left: Duration) {
 
 /// Nothing follows this `event`. `cause` is that of the first `stop`, if there was one.
 pub(crate) fn last(event: &str, exit: Exit, cause: Option<Cause>, problem: Option<&Problem>) {
+    let holder = problem.and_then(|it| it.holder.as_ref());
     print(&json!({
         "event": event,
+        "holder": holder.map(|it| json!({ "label": it.label(), "host": it.host(), "pid": it.pid() })),
         "status": exit.get(),
         "cause": cause.map(|it| it.texts().0),
         "message": problem.map(|it| &it.message),

@@ -14,7 +14,7 @@ use crate::{check, commands::crontab::Notifier, duration, exit::Problem};
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Scheduled jobs")]
 #[command(group = ArgGroup::new("job")
-    .conflicts_with_all(["at_least", "shared", "permits", "no_wait"]))]
+    .conflicts_with_all(["at_least", "shared", "permits", "or", "no_wait"]))]
 pub(crate) struct Schedule {
     /// Run each occurrence of this schedule, such as '0 6 * * 1-5' or @daily, on only one host; the
     /// others exit with status 0, silently unless on a terminal

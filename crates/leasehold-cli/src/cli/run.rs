@@ -32,20 +32,29 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) holding: Holding,
     /// Take a shared (read) lock instead of an exclusive one
-    #[arg(short, long, conflicts_with_all = ["permits", "also", "at_least"])]
+    #[arg(short, long, conflicts_with_all = ["permits", "also", "or", "at_least"])]
     #[arg(help_heading = LOCK_TYPES)]
     pub(crate) shared: bool,
     /// Semaphore: allow N concurrent runs; all must give the same N
-    #[arg(long, value_name = "N", conflicts_with_all = ["also", "at_least"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["also", "or"])]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     #[arg(help_heading = LOCK_TYPES)]
     pub(crate) permits: Option<u32>,
+    /// Take N of the permits instead of one
+    #[arg(long, value_name = "N", requires = "permits", conflicts_with_all = ["shared", "also", "or", "job"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..), help_heading = LOCK_TYPES)]
+    pub(crate) weight: Option<u32>,
     /// Also acquire this lock, all or none; repeatable up to 255 times; with --cron, it must not be
     /// a job's name
     #[arg(long, value_name = "NAME", conflicts_with = "at_least")]
     #[arg(value_parser = check::name, help_heading = LOCK_TYPES)]
     pub(crate) also: Vec<String>,
-    /// Minimum hold: block others this long, even after a release; at most 24h
+    /// Take any one of the named locks, which LEASEHOLD_NAME tells; repeatable up to 255 times
+    #[arg(long, value_name = "NAME", conflicts_with = "also")]
+    #[arg(value_parser = check::name, help_heading = LOCK_TYPES)]
+    pub(crate) or: Vec<String>,
+    /// Minimum hold: block others this long, even after a release; at most 24h; with --permits, a
+    /// rate limit
     #[arg(long, value_name = "DUR", value_parser = check::at_least)]
     #[arg(help_heading = LOCK_TYPES)]
     pub(crate) at_least: Option<Duration>,

@@ -34,6 +34,7 @@ pub(crate) async fn run(
     let names = [args.name.clone()];
     let command = LockedCommand {
         names: &names,
+        is_any: false,
         holding: &args.holding,
         global,
         reporter,

@@ -1,5 +1,7 @@
 //! `leasehold run NAME -- CMD`
 
+use std::slice;
+
 use leasehold::{LockRequest, Mode, StoreAccess};
 
 use super::{
@@ -36,10 +38,12 @@ pub(super) async fn run_work(
     reporter: &Reporter,
     signals: &mut Signals,
 ) -> Result<Outcome, Problem> {
-    let mut names = vec![args.name.clone()];
-    names.extend(args.also.iter().cloned());
+    let names = [slice::from_ref(&args.name), &args.also, &args.or].concat();
+    let request = request(args, &names);
+    request.validate()?;
     let command = LockedCommand {
         names: &names,
+        is_any: !args.or.is_empty(),
         holding: &args.holding,
         global,
         reporter,
@@ -76,12 +80,20 @@ pub(super) async fn run_work(
         },
         _ => Box::pin(command.connect(signals)).await?,
     };
-    let mut request = LockRequest::new(&names);
+    command.run(&client, &request, work, signals).await
+}
+
+fn request(args: &Run, names: &[String]) -> LockRequest {
+    let mut request = match args.or.is_empty() {
+        true => LockRequest::new(names),
+        false => LockRequest::any(names),
+    };
+    let weight = args.weight.unwrap_or(1);
     request.min_hold = args.at_least;
     request.mode = match args.permits {
-        Some(limit) => Mode::Permit { limit, weight: 1 },
+        Some(limit) => Mode::Permit { limit, weight },
         None if args.shared => Mode::Read,
         None => Mode::Exclusive,
     };
-    command.run(&client, &request, work, signals).await
+    request
 }

@@ -32,8 +32,10 @@ pub(super) enum Work<'a> {
 
 /// A command, with its locks and options.
 pub(super) struct LockedCommand<'a> {
-    /// The main lock, followed by those of `--also`.
+    /// The main lock, followed by those of `--also` or `--or`.
     pub(super) names: &'a [String],
+    /// One of the names is enough.
+    pub(super) is_any: bool,
     pub(super) holding: &'a Holding,
     pub(super) global: &'a Global,
     pub(super) reporter: &'a Reporter,
@@ -79,7 +81,7 @@ impl LockedCommand<'_> {
             let client = store.wait_for(self.waiting(), self.reporter).await?;
             let ttl = self.holding.ttl.unwrap_or(client.capabilities().ttl.get());
             self.grace(ttl)?;
-            nested::check_environment(&client, self.names).await?;
+            nested::check_environment(&client, self.names, self.is_any).await?;
             Ok(client)
         });
         match wait::unless_signalled(signals, ready).await {
@@ -110,7 +112,7 @@ impl LockedCommand<'_> {
                 Box::pin(self.run_job((client, run), job, work, signals)).await
             }
             Acquired::Conflict(problem) => {
-                let nested = nested::find_ancestor(client, self.names).await;
+                let nested = nested::find_ancestor(client, self.names, self.is_any).await;
                 return nested.map_or_else(|| self.conflict(problem), Err);
             }
         };
@@ -209,7 +211,8 @@ impl LockedCommand<'_> {
         let ready = match work {
             Work::Command(ready) => ready,
             Work::Remote(remote) => {
-                let lock = (client, held, &*self.names[0]);
+                let first = self.names.iter().find(|it| held.guard(it).is_some());
+                let lock = (client, held, first.map_or("", String::as_str));
                 return remote.run(lock, options, signals).await;
             }
         };
@@ -265,7 +268,7 @@ impl LockedCommand<'_> {
             }
             let nested = async {
                 CLOCK.sleep_until(CLOCK.now().after(CONTENDED)).await;
-                nested::find_ancestor(client, names).await
+                nested::find_ancestor(client, names, self.is_any).await
             };
             tokio::select! {
                 biased;

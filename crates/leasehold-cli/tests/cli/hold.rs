@@ -134,6 +134,16 @@ fn only_a_status_releases_the_lock() {
 }
 
 #[test]
+fn events_name_the_lock_that_was_free_and_the_holder_that_is_in_the_way() {
+    let store = Store::new();
+    let _first = Hold::held(&store, "a --label first");
+    let mut second = Hold::start(&store, "a --or b");
+    assert_eq!(second.expect("held")["name"], "b");
+    let busy = Hold::start(&store, "a -n").ends("busy", 124);
+    assert_eq!(busy["holder"]["label"], "first");
+}
+
+#[test]
 fn a_huge_input_line_is_neither_stored_nor_taken_for_a_status() {
     let store = Store::new();
     let mut hold = Hold::held(&store, "job --ttl 5m");

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::kit::{Running, Store, wait_until};
 
 mod once_per;
+mod turns;
 
 /// The file store, and in the system tests also Redis, which runs until its server is dropped.
 fn stores() -> (Option<RedisServer>, Vec<Store>) {
