@@ -20,6 +20,7 @@ use crate::{
     postgres, redis,
     report::Report,
     scene::{ROUND_TRIP, Scene, Waits},
+    shared::{Permit, Reader, Slot},
     zookeeper,
 };
 
@@ -95,6 +96,11 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
             let url = server.url_at(routes[0].address);
             let peer = postgres::Advisory::connect(&url, 64).await?;
             let mut bench = Bench::new("PostgreSQL", url, routes, report);
+            let readers = [peer.shared()];
+            bench
+                .saturated("`pg_advisory_lock`", &vec![peer.clone(); 64])
+                .await?;
+            bench.reading("`pg_advisory_lock_shared`", &readers).await?;
             bench.in_all_scenes("`pg_advisory_lock`", &[peer]).await
         }
         "mysql" => {
@@ -103,6 +109,11 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
             let url = server.url_at(routes[0].address);
             let peers = mysql::GetLock::connect(&url, 64).await?;
             let mut bench = Bench::new("MariaDB", url, routes, report);
+            bench.saturated("`GET_LOCK`", &peers).await?;
+            // MariaDB has no shared lock, and so the readers of its peer take none in common.
+            bench
+                .reading("`GET_LOCK`, a name each", &Slot::of(&peers, 64))
+                .await?;
             bench.in_all_scenes("`GET_LOCK`", &peers).await
         }
         "etcd" => {
@@ -220,6 +231,27 @@ impl<'a> Bench<'a> {
         Ok(())
     }
 
+    /// Far more clients than permits. The 64 `peers` share as many mutexes as there are permits.
+    #[allow(clippy::future_not_send)] // it runs on the main task
+    async fn saturated(&mut self, name: &str, peers: &[impl Subject]) -> Result<()> {
+        const FEW: u32 = 4;
+        let clients = warm_clients(&self.url, 64).await?.into_iter();
+        let subjects = Vec::from_iter(clients.map(|it| Permit(it, FEW)));
+        let (scene, slots) = (Scene::of("64 clients, 4 permits", 64), Slot::of(peers, FEW));
+        let peer = async |it: Scene| it.run(&slots).await;
+        self.compare(scene, &subjects, name, peer).await.map(drop)
+    }
+
+    #[allow(clippy::future_not_send)] // it runs on the main task
+    async fn reading(&mut self, name: &str, peers: &[impl Subject]) -> Result<()> {
+        let clients = warm_clients(&self.url, 64).await?;
+        let subjects = Vec::from_iter(clients.into_iter().map(Reader));
+        let (scene, peer) = (Scene::of("64 readers", 64), async |it: Scene| {
+            it.run(peers).await
+        });
+        self.compare(scene, &subjects, name, peer).await.map(drop)
+    }
+
     /// Runs the scenes of the overview. `peer` runs one round.
     #[allow(clippy::future_not_send)] // it runs on the main task
     async fn against(
@@ -235,8 +267,8 @@ impl<'a> Bench<'a> {
         }
         let clients = warm_clients(&self.url, 64).await?;
         if clients[0].capabilities().permits {
-            let (subjects, mut ours) =
-                (Vec::from_iter(clients.into_iter().map(Permit)), Vec::new());
+            let subjects = Vec::from_iter(clients.into_iter().map(|it| Permit(it, PERMITS)));
+            let mut ours = Vec::new();
             let scene = Scene::of("64 clients, free permits", 64);
             for _ in 0..self.rounds() {
                 ours.push(self.count(scene.run(&subjects)).await?);
@@ -359,21 +391,5 @@ impl Subject for Impatient {
 
     async fn release(&self, name: &str, held: Guard) -> Result<()> {
         Subject::release(&self.0, name, held).await
-    }
-}
-
-/// One permit of a semaphore.
-#[derive(Clone)]
-struct Permit(Client);
-
-impl Subject for Permit {
-    type Held = Guard;
-
-    async fn acquire(&self, name: &str) -> Result<Guard> {
-        Ok(self.0.semaphore(name, PERMITS).acquire().await?)
-    }
-
-    async fn release(&self, _: &str, held: Guard) -> Result<()> {
-        Ok(held.release().await?)
     }
 }

@@ -13,7 +13,7 @@ use redis::aio::MultiplexedConnection;
 use rslock::LockManager;
 
 use crate::{
-    cycles::{self, Subject, TASKS},
+    cycles::{self, MANY_TASKS, Subject, TASKS},
     figures::{LEASEHOLD, numbers_from, rounded},
     redis::RSLOCK,
     report::Report,
@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 
 pub(crate) fn measure(report: &mut Report) -> Result<()> {
-    for (tasks, times) in [(1, 500), (TASKS, 50)] {
+    for (tasks, times) in [(1, 500), (TASKS, 50), (MANY_TASKS, 20)] {
         // rslock acquires with a plain command, so only its release is a script.
         for (subject, scripts) in [(RSLOCK, 1), (LEASEHOLD, 2)] {
             let load = Load {

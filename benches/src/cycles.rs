@@ -17,6 +17,9 @@ use crate::{
 /// How many tasks run where throughput is measured.
 pub(crate) const TASKS: usize = 64;
 
+/// So many keep a client's batches full.
+pub(crate) const MANY_TASKS: usize = 256;
+
 /// A task takes at least so many samples, so that a stall which outlasts [`SPAN`] is not its median.
 const MIN_SAMPLES: usize = 5;
 

@@ -38,10 +38,11 @@ mod redlock;
 mod report;
 mod scale;
 mod scene;
+mod shared;
 mod width;
 mod zookeeper;
 
-use cycles::TASKS;
+use cycles::{MANY_TASKS, TASKS};
 use network::Network::{Delayed, Loopback};
 use report::Report;
 
@@ -166,12 +167,9 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         (store, "capacity") => capacity::measure(store, report).await,
         (store, "contention") => contention::measure(store, report).await,
         (store, "history") => history::measure(store, report).await,
-        ("redis", "latency") => redis::cycles(1, Loopback, report).await,
-        ("redis", "throughput") => redis::cycles(TASKS, Loopback, report).await,
-        ("redis", "network") => {
-            redis::cycles(1, Delayed, report).await?;
-            redis::cycles(TASKS, Delayed, report).await
-        }
+        ("redis", "latency") => redis::cycles(&[1], Loopback, report).await,
+        ("redis", "throughput") => redis::cycles(&[8, TASKS, MANY_TASKS], Loopback, report).await,
+        ("redis", "network") => redis::cycles(&[1, TASKS, MANY_TASKS], Delayed, report).await,
         ("redis", "hand-off") => redis::hand_off(report).await,
         ("redis", "overload") => overload::measure(report).await,
         ("stores", "open-loop") => open_loop::measure(report).await,

@@ -36,7 +36,7 @@ pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) 
     let mut setup = PgConnection::connect(&server.url()).await?;
     sqlx::query(CREATE).execute(&mut setup).await?;
     let pool = Pool::connect(&url, 10).await?;
-    let (row, advisory) = (LeaseRow(pool.clone()), Advisory(pool));
+    let (row, advisory) = (LeaseRow(pool.clone()), Advisory(pool, false));
     let client = Client::connect(&url).await?;
     let mut table = cycles::table(&network.title("PostgreSQL"), tasks);
     for _ in 0..report.rounds {
@@ -129,13 +129,17 @@ impl Subject for LeaseRow {
     }
 }
 
-/// Occupies a connection while it waits or holds, and writes nothing to disk.
+/// Occupies a connection while it waits or holds, and writes nothing to disk. The flag makes it shared.
 #[derive(Clone)]
-pub(crate) struct Advisory(Pool);
+pub(crate) struct Advisory(Pool, bool);
 
 impl Advisory {
     pub(crate) async fn connect(url: &str, connections: usize) -> Result<Self> {
-        Pool::connect(url, connections).await.map(Self)
+        Ok(Self(Pool::connect(url, connections).await?, false))
+    }
+
+    pub(crate) fn shared(&self) -> Self {
+        Self(self.0.clone(), true)
     }
 }
 
@@ -144,13 +148,19 @@ impl Subject for Advisory {
 
     async fn acquire(&self, name: &str) -> Result<Pooled> {
         let mut pooled = self.0.take().await?;
-        let query = sqlx::query("SELECT pg_advisory_lock(hashtext($1))");
+        let query = sqlx::query(match self.1 {
+            true => "SELECT pg_advisory_lock_shared(hashtext($1))",
+            false => "SELECT pg_advisory_lock(hashtext($1))",
+        });
         query.bind(name).execute(&mut pooled.0).await?;
         Ok(pooled)
     }
 
     async fn release(&self, name: &str, mut pooled: Pooled) -> Result<()> {
-        let query = sqlx::query("SELECT pg_advisory_unlock(hashtext($1))");
+        let query = sqlx::query(match self.1 {
+            true => "SELECT pg_advisory_unlock_shared(hashtext($1))",
+            false => "SELECT pg_advisory_unlock(hashtext($1))",
+        });
         query.bind(name).execute(&mut pooled.0).await?;
         self.0.put(pooled);
         Ok(())

@@ -28,7 +28,15 @@ pub(crate) fn server() -> RedisServer {
     RedisServer::start_with(&["--save", "3600 1 300 100 60 10000", "--appendonly", "no"])
 }
 
-pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) -> Result<()> {
+/// Adds a table for each number of tasks.
+pub(crate) async fn cycles(tasks: &[usize], network: Network, report: &mut Report) -> Result<()> {
+    for &tasks in tasks {
+        cycles_of(tasks, network, report).await?;
+    }
+    Ok(())
+}
+
+async fn cycles_of(tasks: usize, network: Network, report: &mut Report) -> Result<()> {
     let server = server();
     let url = format!("redis://{}", network.route(server.address())?);
     let rslock = LockManager::new(vec![url.clone()]);
