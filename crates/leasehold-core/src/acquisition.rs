@@ -110,7 +110,9 @@ pub struct Terms {
 pub struct Acquisition {
     terms: Terms,
     seq: u32,
-    /// The first attempt of this owner, and its latest.
+    /// When this owner's first attempt was sent.
+    first: Option<Instant>,
+    /// The same for the latest of its other attempts.
     sent: VecDeque<(u32, Instant)>,
     ticket: Option<u64>,
     /// Whether every attempt that has queued it was answered promptly; none before the first.
@@ -154,6 +156,7 @@ impl Acquisition {
         Self {
             terms,
             seq: 0,
+            first: None,
             sent: VecDeque::new(),
             ticket: None,
             is_near: None,
@@ -182,10 +185,13 @@ impl Acquisition {
         self.spent = self.terms.fresh_owners;
         let seq = self.seq;
         self.seq += 1;
-        if self.sent.len() == REMEMBERED {
-            self.sent.remove(1);
+        if self.sent.len() + 1 == REMEMBERED {
+            self.sent.pop_front();
         }
-        self.sent.push_back((seq, now));
+        match seq {
+            0 => self.first = Some(now),
+            _ => self.sent.push_back((seq, now)),
+        }
         self.terms.waits.then(|| Wait {
             give_up: self.terms.give_up,
             backoff_deadline: self.terms.backoff_deadline,
@@ -230,7 +236,7 @@ impl Acquisition {
     /// The answer to the last attempt.
     pub fn answered(&mut self, now: Instant, answer: &Attempt, dice: u64) -> Next {
         self.last = Last::Answered;
-        let asked = self.sent.back().map_or(now, |&(_, sent)| sent);
+        let asked = (self.sent.back().map(|it| it.1).or(self.first)).unwrap_or(now);
         match answer {
             Attempt::Granted(grant) if grant.is_found => self.take(now, *grant, self.sent_at(0)),
             Attempt::Granted(grant) if grant.first < grant.ttl && self.ticket.is_some() => {
@@ -325,12 +331,13 @@ impl Acquisition {
     pub fn renew_owner(&mut self) {
         self.spent = false;
         self.seq = 0;
+        self.first = None;
         self.sent.clear();
     }
 
     fn sent_at(&self, seq: u32) -> Option<Instant> {
         let attempt = self.sent.iter().find(|(number, _)| *number == seq);
-        attempt.map(|&(_, sent)| sent)
+        (attempt.map(|&(_, sent)| sent)).or(self.first.filter(|_| seq == 0))
     }
 
     /// Holds or confirms a lease that was handed on. It counts from `sent`, if that is known.

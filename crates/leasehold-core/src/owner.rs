@@ -1,4 +1,4 @@
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::fmt::{self, Write as _};
 
 /// The unique id of **one acquisition**: never a thread, a session or a host.
@@ -21,14 +21,21 @@ impl Owner {
             .char_indices()
             .nth(64)
             .map_or(host, |(end, _)| &host[..end]);
-        // One is made for each acquisition: room for all but labels, and no text in between.
-        let mut text = String::with_capacity(128);
-        base32(&mut text, random, UNIQUE_LENGTH);
-        text.push(';');
-        text.push_str(client.as_str());
-        text.push(';');
+        let mut text = format!("{:UNIQUE_LENGTH$};{client};", "");
         encode(&mut text, host);
-        let _ = write!(text, "/{pid};");
+        let _ = write!(text, "/{pid};;");
+        Self(text.into()).sibling(random, label)
+    }
+
+    /// Another owner of the same client and process. It is far cheaper than [`new`](Self::new).
+    #[must_use]
+    pub fn sibling(&self, random: u128, label: &Label) -> Self {
+        let text = &self.0.as_bytes()[..self.0.len() - 1];
+        let label_at = text.iter().rposition(|it| *it == b';').unwrap_or_default();
+        let process = &self.0[UNIQUE_LENGTH..=label_at];
+        let mut text = String::with_capacity(self.0.len() + 3 * label.as_str().len());
+        base32(&mut text, random, UNIQUE_LENGTH);
+        text.push_str(process);
         encode(&mut text, label.as_str());
         text.push(';');
         Self(text.into())
@@ -277,7 +284,6 @@ fn decode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::format;
     use proptest::prelude::*;
 
     proptest! {

@@ -305,13 +305,13 @@ impl ClientBuilder {
         if runtime.is_none() {
             require_runtime()?;
         }
-        let open = || {
+        let open = async {
             let mut options = self.options();
             options.configs = configs.clone();
             if let Some(runtime) = runtime {
                 options.placement = Placement::Thread(runtime.clone());
             }
-            connect::open(&url, options)
+            connect::open(&url, options).await
         };
         let backend = runtime::boxed(runtime, open).await;
         match backend.map_err(named) {
@@ -340,7 +340,7 @@ impl ClientBuilder {
     pub async fn first_start(self, url: &str) -> Result<()> {
         let url = self.with_own_password(url)?;
         require_runtime()?;
-        runtime::boxed(None, || connect::first_start(&url, self.options())).await
+        runtime::boxed(None, connect::first_start(&url, self.options())).await
     }
 
     /// `url` with the password that was set apart from it.

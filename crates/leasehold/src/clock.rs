@@ -66,7 +66,7 @@ impl Clock {
     #[allow(clippy::disallowed_methods)]
     pub fn now(&self) -> Instant {
         match &self.0 {
-            Source::System => boot_time(),
+            Source::System => Instant::from_nanos(crate::os::uptime()),
             Source::Virtual(clock) => {
                 let gained =
                     clock.origin.elapsed() / 1_000_000 * clock.drift.load(Ordering::SeqCst);
@@ -207,10 +207,6 @@ impl Virtual {
         let leapt = Duration::from_nanos(self.leapt.load(Ordering::SeqCst));
         START.after(self.origin.elapsed()).after(leapt)
     }
-}
-
-fn boot_time() -> Instant {
-    Instant::from_nanos(0).after(crate::os::uptime())
 }
 
 /// Away from the origin, so that "before the start" is a time too.

@@ -40,7 +40,7 @@ use crate::{
 pub async fn connect(url: &str) -> Result<Arc<dyn Backend>> {
     let options = crate::Client::builder().options();
     runtime::require_runtime()?;
-    runtime::boxed(None, || open(url, options)).await
+    runtime::boxed(None, open(url, options)).await
 }
 
 /// What a store is opened with besides its URL.

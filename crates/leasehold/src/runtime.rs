@@ -7,9 +7,10 @@ use std::{
     io,
     pin::Pin,
     sync::{OnceLock, mpsc},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
+use pin_project_lite::pin_project;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -123,9 +124,10 @@ impl Threads {
     }
 
     fn find(&self, runtime: &Handle) -> Option<&Handle> {
-        let all = self.stores.iter().chain([&self.fallback]);
-        all.filter_map(|it| Some(&it.get()?.runtime))
-            .find(|it| it.id() == runtime.id())
+        // The stores' slots are filled in order.
+        let stores = self.stores.iter().map_while(OnceLock::get);
+        let mut all = stores.chain(self.fallback.get()).map(|it| &it.runtime);
+        all.find(|it| it.id() == runtime.id())
     }
 }
 
@@ -185,37 +187,44 @@ pub(crate) fn current_besides(runtime: &Handle) -> Option<Handle> {
 /// belong to `runtime`, or else to the caller's if it has one.
 pub(crate) fn boxed<'a, F: Future + Send + 'a>(
     runtime: Option<&'a Handle>,
-    make: impl FnOnce() -> F,
+    future: F,
 ) -> Pin<Box<dyn Future<Output = F::Output> + Send + 'a>> {
     #[allow(clippy::redundant_closure, reason = "it shortens the lifetime")]
     let runtime = runtime.or_else(|| fallback());
-    let _context = runtime.map(Handle::enter);
-    let future: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(make());
-    match runtime {
-        None => future,
-        Some(runtime) => Box::pin(Entered(runtime, Some(future))),
+    let future = Some(future);
+    Box::pin(Entered { runtime, future })
+}
+
+pin_project! {
+    /// A future whose timers, sockets and tasks belong to a given runtime, whoever polls or drops it.
+    struct Entered<'a, F> {
+        runtime: Option<&'a Handle>,
+        #[pin]
+        future: Option<F>,
+    }
+
+    impl<F> PinnedDrop for Entered<'_, F> {
+        fn drop(this: Pin<&mut Self>) {
+            let mut this = this.project();
+            // A runtime in a thread-local can drop its tasks after tokio's own thread-local is gone.
+            let is_too_late = || Handle::try_current().is_err_and(|it| it.is_thread_local_destroyed());
+            let runtime = this.runtime.filter(|_| this.future.is_some() && !is_too_late());
+            let _context = runtime.map(Handle::enter);
+            this.future.set(None);
+        }
     }
 }
 
-/// A future whose timers, sockets and tasks belong to a given runtime, whoever polls or drops it.
-struct Entered<'a, F: ?Sized>(&'a Handle, Option<Pin<Box<F>>>);
-
-impl<F: Future + ?Sized> Future for Entered<'_, F> {
+impl<F: Future> Future for Entered<'_, F> {
     type Output = F::Output;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let _context = self.0.enter();
-        let future = self.1.as_mut();
-        future.map_or(Poll::Pending, |it| it.as_mut().poll(context))
-    }
-}
-
-impl<F: ?Sized> Drop for Entered<'_, F> {
-    fn drop(&mut self) {
-        // A runtime in a thread-local can drop its tasks after tokio's own thread-local is gone.
-        let is_too_late = Handle::try_current().is_err_and(|it| it.is_thread_local_destroyed());
-        let _context = (!is_too_late).then(|| self.0.enter());
-        self.1 = None;
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let mut this = self.project();
+        let _context = this.runtime.map(Handle::enter);
+        let future = this.future.as_mut().as_pin_mut();
+        let output = ready!(future.map_or(Poll::Pending, |it| it.poll(context)));
+        this.future.set(None);
+        Poll::Ready(output)
     }
 }
 

@@ -29,14 +29,18 @@ impl Shared {
 impl Owners for Shared {
     fn demand(&self) -> Demand {
         let records = (!self.observers.is_idle()).then_some(Demand::Pending);
-        let owners = self.registry.all().into_iter().map(|it| demand_of(&it));
+        let owners = self
+            .registry
+            .unsorted()
+            .into_iter()
+            .map(|it| demand_of(&it));
         owners.chain(records).max().unwrap_or(Demand::Nothing)
     }
 
     fn stake(&self) -> Demand {
         let now = self.clock.now();
         let is_valid = |state: &Arc<LockState>| state.lock().lifecycle.reclaim(now, true).is_some();
-        match self.registry.all().iter().any(is_valid) {
+        match self.registry.unsorted().iter().any(is_valid) {
             true => Demand::Holding,
             false => Demand::Nothing,
         }

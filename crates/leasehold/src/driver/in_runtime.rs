@@ -21,6 +21,9 @@ impl Backend for InRuntime {
 fn in_runtime<'a, T: 'a>(call: impl FnOnce() -> BoxFuture<'a, T>) -> BoxFuture<'a, T> {
     match runtime::fallback() {
         None => call(),
-        runtime => runtime::boxed(runtime, call),
+        Some(runtime) => {
+            let _context = runtime.enter();
+            runtime::boxed(Some(runtime), call())
+        }
     }
 }

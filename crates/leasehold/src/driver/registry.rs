@@ -1,7 +1,7 @@
 //! The owners that this client is acquiring, holding or releasing.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{HashMap, hash_map::Entry},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,12 +15,9 @@ use crate::sync::Mutex;
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    /// Ordered, so that a simulation is deterministic.
-    states: Mutex<States>,
+    states: Mutex<HashMap<Owner, Arc<LockState>>>,
     serial: AtomicU64,
 }
-
-type States = BTreeMap<Owner, Arc<LockState>>;
 
 impl Registry {
     pub(super) fn next_serial(&self) -> u64 {
@@ -50,7 +47,14 @@ impl Registry {
         }
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<LockState>> {
+    pub(super) fn unsorted(&self) -> Vec<Arc<LockState>> {
         self.states.lock().values().cloned().collect()
+    }
+
+    /// Sorted, so that a simulation is deterministic.
+    pub(super) fn all(&self) -> Vec<Arc<LockState>> {
+        let mut all = self.unsorted();
+        all.sort_unstable_by(|a, b| a.owner.cmp(&b.owner));
+        all
     }
 }

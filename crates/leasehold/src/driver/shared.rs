@@ -98,7 +98,8 @@ pub(crate) struct Shared {
     pub(super) renewing: Arc<Progress>,
     /// Only where the store gains from it.
     keys: Option<Keys>,
-    host: String,
+    /// What all its owners have in common.
+    owner_template: Owner,
     process: u32,
     /// `drain` was called: no new locks, but those that are held go on.
     pub(super) draining: AtomicBool,
@@ -128,6 +129,8 @@ impl Shared {
         let random = settings.random.clone();
         let latency = Latency::default();
         latency.heard(clock.now());
+        let (host, pid) = (crate::os::host_name(), settings.named_process);
+        let owner_template = Owner::new(0, client.id(), &host, pid, &Label::default());
         let shared = Self {
             admission: Admission::new(clock.clone()),
             retry_budget: Arc::new(RetryBudget::new(clock.clone(), settings.call_timeout)),
@@ -154,7 +157,7 @@ impl Shared {
             grace_end: AtomicU64::new(0),
             reconnected: Notify::new(),
             renewing: Arc::default(),
-            host: crate::os::host_name(),
+            owner_template,
             process: process::id(),
             draining: AtomicBool::new(false),
             manual_runs: crate::jobs::ManualRuns::default(),
@@ -329,8 +332,7 @@ impl Shared {
 
     /// A new owner for one acquisition of `name`.
     pub(crate) fn new_owner(&self, name: &Name, label: &Label) -> Owner {
-        let pid = self.settings.named_process;
-        let fresh = Owner::new(self.random.wide(), self.client.id(), &self.host, pid, label);
+        let fresh = self.owner_template.sibling(self.random.wide(), label);
         match &self.keys {
             Some(keys) => keys.assign(name, fresh),
             None => fresh,

@@ -37,12 +37,12 @@ pub(crate) use kernel::{
 };
 pub(crate) use system::*;
 
-/// The time since the machine started, including suspend. Only `Clock` calls this.
+/// The nanoseconds since the machine started, including suspend. Only `Clock` calls this.
 #[cfg(unix)]
 #[allow(clippy::disallowed_methods)]
-pub(crate) fn uptime() -> std::time::Duration {
+pub(crate) fn uptime() -> u64 {
     let now = rustix::time::clock_gettime(kernel::CLOCK);
-    now.try_into().unwrap_or_default()
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
 #[cfg(unix)]

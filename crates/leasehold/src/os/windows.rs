@@ -1,6 +1,6 @@
 //! Windows.
 
-use std::{env, io, time::Duration};
+use std::{env, io};
 
 pub(crate) use std::process::id as process_id;
 
@@ -12,13 +12,13 @@ unsafe extern "system" {
     safe fn QueryPerformanceFrequency(per_second: &mut u64) -> i32;
 }
 
-/// The time since the machine started. Microsoft documents that this counter includes standby and
+/// The nanoseconds since the machine started. Microsoft documents that this counter includes standby and
 /// hibernation ("Acquiring high-resolution time stamps"); `std::time::Instant` promises neither.
-pub(crate) fn uptime() -> Duration {
+pub(crate) fn uptime() -> u64 {
     let (mut ticks, mut per_second) = (0, 1);
     QueryPerformanceCounter(&mut ticks);
     QueryPerformanceFrequency(&mut per_second);
-    Duration::from_nanos_u128(u128::from(ticks) * 1_000_000_000 / u128::from(per_second))
+    (u128::from(ticks) * 1_000_000_000 / u128::from(per_second)) as u64
 }
 
 pub(crate) fn host_name() -> String {

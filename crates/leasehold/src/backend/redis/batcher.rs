@@ -282,8 +282,9 @@ fn call(config: &Config, asks: &[Ask]) -> Call {
     keys::for_each_of_batch(config.prefix(), names, companions, |key| {
         call.command.arg(key);
     });
-    let owners = asks.iter().map(|ask| ask.owner.as_str());
-    let call = owners.fold(call, Call::arg);
+    for ask in asks {
+        call.command.arg(ask.owner.as_str());
+    }
     // Each argument costs the server time, so a TTL that all locks share is sent once.
     let is_uniform = asks.iter().all(|ask| ask.op == asks[0].op);
     let asks = if is_uniform { &asks[..1] } else { asks };

@@ -88,7 +88,7 @@ impl Redlock {
     pub async fn connect(nodes: Vec<Arc<dyn Node>>, settings: Settings) -> Result<Self, Failure> {
         let nodes = Arc::new(Self::list(nodes, settings)?);
         let activity = nodes.activities[0].clone();
-        crate::runtime::boxed(activity.runtime(), || Self::open(nodes)).await
+        crate::runtime::boxed(activity.runtime(), Self::open(nodes)).await
     }
 
     async fn open(nodes: Arc<Nodes>) -> Result<Self, Failure> {

@@ -232,13 +232,10 @@ pub(crate) fn track<'a, F: Future + Send + 'a>(
     activities: &'a [Activity],
     call: impl FnOnce() -> F + Send + 'a,
 ) -> BoxFuture<'a, F::Output> {
-    runtime::boxed(
-        activities.first().and_then(Activity::runtime),
-        || async move {
-            let _in_use = InUse::new(activities);
-            call().await
-        },
-    )
+    runtime::boxed(activities.first().and_then(Activity::runtime), async move {
+        let _in_use = InUse::new(activities);
+        call().await
+    })
 }
 
 impl Default for Activity {

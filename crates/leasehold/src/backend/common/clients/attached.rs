@@ -1,5 +1,7 @@
 //! The clients that share one open store.
 
+use std::sync::Arc;
+
 use leasehold_core::{Name, Owner, Reclaim};
 
 use crate::{
@@ -13,7 +15,7 @@ pub(crate) struct Clients(Mutex<Attached>);
 
 #[derive(Debug, Default)]
 struct Attached {
-    handles: Vec<ClientHandle>,
+    handles: Arc<Vec<ClientHandle>>,
     /// The calls of the clients that were removed, so that the sum never falls.
     earlier_calls: u64,
 }
@@ -21,10 +23,11 @@ struct Attached {
 impl Clients {
     pub(crate) fn attach(&self, client: ClientHandle) {
         let mut attached = self.0.lock();
-        let closed = attached.handles.extract_if(.., |it| it.is_closed());
+        let handles = Arc::make_mut(&mut attached.handles);
+        let closed = handles.extract_if(.., |it| it.is_closed());
         let calls: u64 = closed.map(|it| it.calls()).sum();
+        handles.push(client);
         attached.earlier_calls += calls;
-        attached.handles.push(client);
     }
 
     /// A store that has no client yet is connecting or is called directly, and must not rest.
@@ -53,8 +56,8 @@ impl Clients {
         attached.earlier_calls + calls
     }
 
-    /// A copy, because a client takes its own locks to answer.
-    fn handles(&self) -> Vec<ClientHandle> {
-        self.0.lock().handles.clone()
+    /// A snapshot, because a client takes its own locks to answer.
+    fn handles(&self) -> Arc<Vec<ClientHandle>> {
+        Arc::clone(&self.0.lock().handles)
     }
 }

@@ -88,7 +88,7 @@ let acknowledged = self.acknowledged.clone();
             ) -> F::Output {
                 let config = self.activated();
                 let activity = config.activity.clone();
-                $crate::runtime::boxed(activity.runtime(), || open(config)).await
+                $crate::runtime::boxed(activity.runtime(), async { open(config).await }).await
             }
 
             /// Closes the connections of a client that has held, awaited and asked nothing for this
