@@ -58,7 +58,11 @@ impl Entry {
         caller: Option<&Owner>,
         turn: &mut Turn<'_>,
     ) -> End {
+        let waiting = self.queue.len();
         let end = self.serve(caller, turn);
+        // Perhaps only the waiter that has just been served was told when a kept permit ends.
+        let is_news = self.queue.len() < waiting && self.members.iter().any(|it| it.kept);
+        let expected = if is_news { Instant::MAX } else { expected };
         let first = self.queue.first();
         if let Some(first) = first.filter(|first| Some(&first.owner) != caller)
             && (end == End::Again

@@ -211,6 +211,23 @@ fn who_is_the_first_after_a_withdrawal_is_told_that_something_changes_soon() {
     assert_eq!(world.again(), [owner(3)]);
 }
 
+/// Otherwise a rate limit would stand still until that waiter's next heartbeat.
+#[test]
+fn the_next_waiter_is_told_that_another_kept_permit_ends_soon() {
+    let (mut world, permit) = (World::new(), permits(2, 1));
+    for holder in [1, 2] {
+        world.take(holder, permit);
+    }
+    for waiter in [3, 4] {
+        world.queue(waiter, permit);
+    }
+    world.release_after(1, 500);
+    world.release_after(2, 600);
+    world.pass(550);
+    assert!(matches!(world.wait(3, permit, 1), Attempt::Granted(_)));
+    assert_eq!(world.again(), [owner(4)]);
+}
+
 /// A waiter queues without its minimum hold, and adds it in an attempt that does not wait.
 #[test]
 fn a_queued_caller_is_granted_the_terms_of_its_request() {
