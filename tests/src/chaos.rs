@@ -101,7 +101,8 @@ pub struct Actors {
     records: Vec<Record>,
     errors: Vec<String>,
     expect: Expect,
-    allows_errors: bool,
+    /// An error fails the run unless it begins with one of these.
+    tolerated: Vec<&'static str>,
     /// Actors record their requests too, which are replayed on the client's state machines.
     records_requests: bool,
 }
@@ -136,7 +137,7 @@ impl Actors {
                 faults_end: 0,
                 loss_slack: Duration::from_secs(20),
             },
-            allows_errors: true,
+            tolerated: vec![""],
             records_requests: workload.hold_ms.is_none(),
         };
         for _ in 0..workload.processes {
@@ -158,9 +159,14 @@ impl Actors {
 
     /// Expects that no call fails.
     #[must_use]
-    pub const fn without_errors(mut self) -> Self {
-        self.allows_errors = false;
+    pub fn without_errors(mut self) -> Self {
+        self.tolerated.clear();
         self
+    }
+
+    /// Accepts the errors whose lines have this `prefix` after all.
+    pub fn tolerate(&mut self, prefix: &'static str) {
+        self.tolerated.push(prefix);
     }
 
     /// Expects that nobody waits longer than `limit` for a free lock once the faults are over.
@@ -245,8 +251,8 @@ impl Actors {
     #[must_use]
     pub fn finish(mut self, runtime: &Runtime, faults_end: u64) -> (Vec<Record>, Vec<Violation>) {
         self.stop();
-        let errors = &self.errors;
-        assert!(self.allows_errors || errors.is_empty(), "{errors:?}");
+        let is_tolerated = |error: &String| self.tolerated.iter().any(|it| error.starts_with(it));
+        assert!(self.errors.iter().all(is_tolerated), "{:?}", self.errors);
         for (name, value) in runtime.block_on(leftovers(&self.url)) {
             self.note(now(), "-", 0, What::Left { name, value });
         }

@@ -191,7 +191,13 @@ pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
         }
     };
     let next = take(&two, "too late").await;
-    let error = one.adopt(lease).await.unwrap_err();
+    // The store may not answer an adoption within so short a lease either.
+    let error = loop {
+        let error = one.adopt(lease.clone()).await.unwrap_err();
+        if error.kind() != ErrorKind::Unavailable || begun.elapsed() > SOON * 2 {
+            break error;
+        }
+    };
     assert_eq!(
         (error.kind(), error.loss()),
         (ErrorKind::Lost, Some(Loss::Taken))

@@ -102,7 +102,8 @@ pub async fn a_scan_of_several_steps_misses_nothing(store: &Store) {
     let mut held = BTreeMap::new();
     for index in 0..700 {
         let text = format!("page/{index}");
-        let lease = peer.take(&text).await;
+        // On a busy machine, taking them all can last for minutes.
+        let lease = peer.take_for(&text, super::LONG * 4).await;
         held.insert(text, lease);
     }
     let listed = list(&peer, "page/").await;

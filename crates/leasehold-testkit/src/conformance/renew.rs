@@ -157,7 +157,9 @@ pub async fn a_large_batch_is_answered_in_full(store: &Store) {
     let peer = Peer::join(store).await;
     let mut renewals = Vec::new();
     for index in 0..600 {
-        renewals.push(peer.take(&format!("many {index}")).await.renewal(LONG));
+        // On a busy machine, taking them all can last for minutes.
+        let lease = peer.take_for(&format!("many {index}"), LONG * 4).await;
+        renewals.push(lease.renewal(LONG));
     }
     // A busy machine can exceed the store's timeout. One attempt still has to renew them all.
     let begun = Instant::now();

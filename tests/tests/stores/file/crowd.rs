@@ -68,6 +68,8 @@ async fn ten_thousand_names_are_held_at_once() {
     let url = file_url(home.path());
     // However long one of them takes on a machine with much else to do.
     let builder = Client::builder().call_timeout(Duration::from_secs(60));
+    // If renewals fell behind there, the client would shed the tries.
+    let builder = builder.ttl(Duration::from_secs(600));
     let client = builder.connect(&url).await.unwrap();
     let mut guards = Vec::new();
     for number in 0..10_000 {

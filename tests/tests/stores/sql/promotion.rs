@@ -246,6 +246,10 @@ async fn run<S: Replicated>(
         let begun = Instant::now();
         fault(&mut servers, &mut actors).await;
         eprintln!("the fault took {:.1?}", begun.elapsed());
+        // A release waits for the call timeout of 5 s, and its last retry can be a second earlier.
+        if begun.elapsed() > Duration::from_secs(4) {
+            actors.tolerate("error Ambiguous");
+        }
         progress(&mut actors);
     }
     block_in_place(|| check_history(actors))

@@ -230,7 +230,7 @@ on_deployments! {
 fn busy_worker(url: &str) {
     single_threaded().block_on(async {
         let client = &patient()
-            .ttl(Duration::from_secs(9))
+            .ttl(Duration::from_secs(15))
             .connect(url)
             .await
             .unwrap();

@@ -5,10 +5,11 @@ use std::time::Duration;
 use leasehold::{ErrorKind, Guard};
 use leasehold_testkit::{
     UnlessBusy,
+    platform::require_that,
     proxy::Proxy,
     servers::{ZooKeeperEnsemble, ZooKeeperOptions},
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::common::{SOON, connect, connect_with_defaults, until};
 
@@ -20,11 +21,13 @@ async fn shortened(before_restart: fn(&Proxy)) -> (ZooKeeperEnsemble, Proxy, Gua
     let proxy = Proxy::start(server.address(0)).await;
     let holder = connect_with_defaults(&format!("zookeeper://{}", proxy.address())).await;
     let guard = holder.lock("job").acquire().await.unwrap();
+    let began = Instant::now();
     before_restart(&proxy);
     server.restart_with(&ZooKeeperOptions {
         max_session: 6000,
         ..ZooKeeperOptions::default()
     });
+    require_that(began.elapsed() < SHORT * 4, "a restart well within the TTL");
     (server, proxy, guard)
 }
 
