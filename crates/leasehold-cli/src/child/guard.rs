@@ -77,7 +77,8 @@ fn stand(command: &[OsString]) -> io::Result<()> {
     }
     let config = config.ok_or(io::ErrorKind::InvalidData)?;
     if CLOCK.now() >= plan.term {
-        // The wrapper was stopped between its look at the lock and its word.
+        // The wrapper was suspended after it had checked the lock, and before it sent `Begin`. The lease
+        // may have ended since, so the command must not start.
         return tell(&mut wrapper, &Report::Gone);
     }
     // A wrapper that is stopped must not stop this process too.

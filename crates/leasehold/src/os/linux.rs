@@ -42,7 +42,8 @@ fn forgotten_in_a_child() -> Option<&'static AtomicU32> {
     let page = unsafe { mmap_anonymous(null_mut(), length, access, MapFlags::PRIVATE) }.ok()?;
     // SAFETY: nobody else knows of it, and it is empty anyway.
     let advise = |advice| unsafe { madvise(page, length, advice) };
-    // Only files can do this. Who agrees to it, as old emulators do, ignores the other too.
+    // `MADV_REMOVE` must fail on a private mapping. An emulator that accepts it ignores all advice,
+    // and so would not wipe the page in a child either.
     if advise(Advice::LinuxRemove).is_ok() {
         return None;
     }

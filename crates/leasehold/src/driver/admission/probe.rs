@@ -11,7 +11,7 @@ use crate::{
     task::spawn_on,
 };
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads `name` in the background, unless a probe is in flight or has just begun.
 pub(super) fn start(driver: &Driver, name: &Name) {
