@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// Any one of several locks, as for devices, test accounts or worker ids.
 ///
 /// A call tries the names in a random order. If all are busy, it waits in the queues of up
-/// to eight, and tries the others again about once a second. Its guard is that of an ordinary
+/// to eight, and tries the others again every few seconds. Its guard is that of an ordinary
 /// [`Lock`](crate::Lock), and has the name that it got.
 ///
 /// ```
@@ -133,7 +133,8 @@ async fn try_each(budget: &WaitBudget<'_>, asks: &[LockSpec]) -> Result<Guard> {
     attempt(&asks[0]).await
 }
 
-/// Tries these locks again and again, for at most a fifth of the time.
+/// Tries these locks again and again, for about a fifth of the time. The pause is capped, because a
+/// pass can last as long as an outage.
 async fn keep_trying(client: &Client, asks: &[LockSpec]) -> Result<Guard> {
     let shared = &client.driver().shared;
     let (clock, mut pause) = (&shared.clock, POLL);
@@ -146,7 +147,7 @@ async fn keep_trying(client: &Client, asks: &[LockSpec]) -> Result<Guard> {
                 taken => return taken,
             }
         }
-        pause = POLL.max((clock.now() - began) * 4);
+        pause = ((clock.now() - began) * 4).clamp(POLL, 10 * POLL);
     }
 }
 

@@ -121,14 +121,15 @@ impl LockRequest {
         if !(1..=MAX_NAMES).contains(&count) {
             return invalid(format!("expected 1 to {MAX_NAMES} lock names, got {count}"));
         }
-        if self.confirm_expiry && count > 1 {
-            return invalid("cannot combine several names with confirming an expiry");
+        let takes_hold = self.is_any || matches!(self.mode, Mode::Permit { .. });
+        if self.confirm_expiry && (count > 1 || takes_hold && self.min_hold.is_some()) {
+            return invalid(
+                "cannot combine several names or a rate limit with confirming an expiry",
+            );
         }
         if let Some([name, _]) = self.names.array_windows().find(|[a, b]| text(a) == text(b)) {
             return invalid(format!("the name {:?} is given twice", text(name)));
         }
-        let is_permit = matches!(self.mode, Mode::Permit { .. });
-        let takes_hold = (self.is_any || is_permit) && !self.confirm_expiry;
         let features = [
             (self.mode.is_shared(), "a read lock or semaphore"),
             (count > 1 || self.is_any, "several names"),

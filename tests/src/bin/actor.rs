@@ -335,6 +335,10 @@ impl Task {
             self.note(What::Release { deadline });
         }
         held.release().await.unwrap_or_else(|error| report(&error));
+        if let Some(end) = window {
+            clock.sleep_until(end).await;
+            self.note(What::Release { deadline });
+        }
         Some(())
     }
 

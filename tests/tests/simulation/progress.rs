@@ -41,6 +41,8 @@ macro_rules! rules {
             rules!(a_stall_causes_little_traffic);
             rules!(a_timed_call_ends_on_time);
             rules!(a_multi_lock_rolls_back_on_time);
+            rules!(a_call_for_any_name_survives_a_stall);
+            rules!(only_one_of_two_grants_starts_its_minimum_hold);
             rules!(a_multi_lock_finishes_on_a_slow_store);
             rules!(a_slow_store_reports_a_held_lock_as_busy);
             rules!(a_stall_after_a_grant_is_not_reported_as_busy);

@@ -73,8 +73,9 @@ pub async fn a_waiter_is_in_eight_queues_and_finds_any_other_name(store: &Store)
         loop {
             let mut all = one.list("gpu/").await.unwrap();
             all.retain(|it| it.waiters.is_empty());
-            if all.len() <= 2 || !one.capabilities().fair {
-                return all.pop().expect("a name without the waiter").name;
+            assert!(all.len() >= 2, "in more than eight queues");
+            if all.len() == 2 || !one.capabilities().fair {
+                return all.remove(0).name;
             }
             sleep(Duration::from_millis(20)).await;
         }

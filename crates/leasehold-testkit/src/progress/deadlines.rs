@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{Client, ErrorKind, LockRequest, Mode};
 use tokio::{task::JoinSet, time::sleep};
 
-use super::{CONNECT_TIMEOUT, Condition, Network, SECOND, Stopwatch, Symptom, connect};
+use super::{CONNECT_TIMEOUT, Condition, Network, Routes, SECOND, Stopwatch, Symptom, connect};
 
 /// The manual promises this bound, and a second more for a lock with a minimum hold.
 const OVERTIME: Duration = Duration::from_secs(3);
@@ -54,6 +54,70 @@ pub async fn a_multi_lock_rolls_back_on_time(network: &impl Network) {
     network.set(Condition::Healthy);
     let freed = holder.lock("a").with_wait(20 * SECOND).acquire().await;
     drop(freed.expect("the release has gone on in the background"));
+}
+
+/// During a stall, a short call for any of many names returns in time. After it, a long one soon
+/// finds a name in whose queue it does not stand.
+pub async fn a_call_for_any_name_survives_a_stall(network: &impl Network) {
+    let (holder, client) = (connect(network).await, connect(network).await);
+    let names = Vec::from_iter((0..20).map(|it| format!("gpu/{it}")));
+    let mut held = Vec::new();
+    for name in &names {
+        let lock = holder.lock(name).with_ttl(60 * SECOND);
+        held.push(lock.acquire().await.expect("free"));
+    }
+    let patient = client.lock_any(&names).with_wait(300 * SECOND);
+    let patient = tokio::spawn(async move { patient.acquire().await });
+    let stall = async {
+        sleep(3 * SECOND).await;
+        network.set(Condition::Stalled);
+        sleep(30 * SECOND).await;
+    };
+    let short = overrun(client, LockRequest::any(&names), 5 * SECOND);
+    assert_eq!(tokio::join!(biased; short, stall).0, None);
+    network.set(Condition::Healthy);
+    sleep(10 * SECOND).await;
+    for guard in std::mem::take(&mut held) {
+        match holder
+            .inspect(guard.name().as_str())
+            .await
+            .expect("read")
+            .waiting()
+        {
+            0 => drop(guard),
+            _ => held.push(guard),
+        }
+    }
+    let granted = tokio::time::timeout(15 * SECOND, patient).await;
+    drop(granted.expect("in time").expect("no panic").expect("free"));
+}
+
+/// Two names are handed to one waiter together. It is cut off before it can give one back, and that
+/// one must not stay taken for the minimum hold.
+pub async fn only_one_of_two_grants_starts_its_minimum_hold(network: &impl Routes) {
+    let holder = connect(network).await;
+    let (client, set_round_trip) = network.connect_apart(Client::builder()).await;
+    if !client.capabilities().min_hold {
+        return;
+    }
+    let held = holder.lock_all(["a", "b"]).acquire().await.expect("free");
+    let any = client.lock_any(["a", "b"]).with_min_hold(600 * SECOND);
+    let release = async {
+        sleep(5 * SECOND).await;
+        drop(held);
+    };
+    set_round_trip(SECOND / 5);
+    let any = any.with_wait(60 * SECOND);
+    let guard = tokio::join!(biased; any.acquire(), release).0;
+    set_round_trip(3600 * SECOND);
+    let guard = guard.expect("free");
+    let other = holder.lock(if guard.name().as_str() == "a" {
+        "b"
+    } else {
+        "a"
+    });
+    let other = other.with_wait(120 * SECOND);
+    drop(other.acquire().await.expect("expired"));
 }
 
 /// A multi-lock with a short wait gets free locks from a slow store, if that takes them in one step.

@@ -44,6 +44,10 @@ async fn a_confirming_attempt_does_not_wait_for_a_live_holder() {
         let mut several = LockRequest::new(["a", "b"]);
         several.confirm_expiry = true;
         assert_eq!(several.validate().unwrap_err().kind(), ErrorKind::Invalid);
+        let mut rate = LockRequest::new(["a"]);
+        rate.mode = leasehold::Mode::permits(2, 1).unwrap();
+        (rate.confirm_expiry, rate.min_hold) = (true, Some(MINUTE));
+        assert_eq!(rate.validate().unwrap_err().kind(), ErrorKind::Invalid);
     }
 }
 

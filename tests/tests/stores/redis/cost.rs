@@ -177,7 +177,8 @@ async fn a_rate_limit_does_not_read_its_holders() {
     let (server, peer) = Peer::start().await;
     for _ in 0..8 {
         let mut request = peer.request("a");
-        (request.mode, request.min_hold) = (Mode::permits(10, 1).unwrap(), Some(Duration::from_mins(1)));
+        (request.mode, request.min_hold) =
+            (Mode::permits(10, 1).unwrap(), Some(Duration::from_mins(1)));
         let (request, _) = peer.granted(request).await;
         let (name, owner) = (&request.name, &request.owner);
         let kept = (peer.redis).release(CallContext::NORMAL, name, owner, request.min_hold);
